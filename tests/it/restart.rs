@@ -180,6 +180,11 @@ async fn a_node_that_stopped_in_order_serves_local_reads_without_a_leader() {
     cluster.kill9(0);
     cluster.start(0).await;
     cluster.get(0, "/key/a").await.expect(503);
+    // Nor does a run leave the mark that has not recovered from that crash.
+    cluster.term(0);
+    cluster.wait_exit(0).await;
+    cluster.start(0).await;
+    cluster.get(0, "/key/a").await.expect(503);
 }
 
 /// When all nodes stop at once, the last one would otherwise wait in vain, and the restart takes longer.

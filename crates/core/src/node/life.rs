@@ -185,7 +185,9 @@ impl Node {
         }
         // Who drains has closed its port by now.
         let store = &self.shared.store;
+        // A run that never recovered has less than an earlier one may have shown.
         if self.shared.health.is_draining()
+            && self.shared.reads.has_recovered()
             && store.durable().last == store.applied().last
             && let Err(error) = at_rest::leave(self.shared.world.disk.as_ref())
         {
