@@ -167,7 +167,7 @@ pub struct Question {
     /// The answer has the same id.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    #[prost(oneof = "question::Question", tags = "3, 4, 5")]
+    #[prost(oneof = "question::Question", tags = "3, 4, 5, 6")]
     pub question: ::core::option::Option<question::Question>,
 }
 /// Nested message and enum types in `Question`.
@@ -183,13 +183,23 @@ pub mod question {
         ReadIndex(super::ReadIndexRequest),
         #[prost(message, tag = "5")]
         Forward(super::ForwardRequest),
+        #[prost(message, tag = "6")]
+        Ping(super::Ping),
     }
+}
+/// Answered at once, without the disk. Versions that do not know it answer with `failed`, which
+/// serves just as well.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ping {
+    /// Makes the message larger than one packet.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "answer::Answer", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "answer::Answer", tags = "2, 3, 4, 5, 6")]
     pub answer: ::core::option::Option<answer::Answer>,
 }
 /// Nested message and enum types in `Answer`.
@@ -204,6 +214,8 @@ pub mod answer {
         Failed(::prost::alloc::string::String),
         #[prost(message, tag = "5")]
         Forward(super::ForwardReply),
+        #[prost(message, tag = "6")]
+        Pong(super::Done),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -248,6 +260,9 @@ pub struct TransferReply {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SnapshotPart {
+    /// The estimated size of all chunks together. 0: unknown.
+    #[prost(uint64, tag = "3")]
+    pub expected_bytes: u64,
     #[prost(oneof = "snapshot_part::Part", tags = "1, 2")]
     pub part: ::core::option::Option<snapshot_part::Part>,
 }

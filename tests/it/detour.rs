@@ -1,25 +1,12 @@
 //! An address that leads to another node for a while, as when a host's address is given away.
 
-use crate::support::{Cluster, Detour, PATIENCE, eventually};
+use crate::support::{Cluster, Detoured, PATIENCE, Route, eventually};
 
 /// The other node refuses and keeps the connections open.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_to_the_wrong_member_is_given_up() {
-    let cluster = Cluster::new(3, &[]);
-    let mut detours = Vec::new();
-    for port in cluster.ports() {
-        detours.push(Detour::to(port).await);
-    }
-    for i in 0..3 {
-        let mut env = cluster.env_of(i);
-        for (_, value) in env.iter_mut().filter(|(name, _)| name == "PEERS") {
-            for (j, detour) in detours.iter().enumerate() {
-                *value = value.replace(&cluster.url(j), &detour.url());
-            }
-        }
-        env.push(("ADVERTISE_URL".to_owned(), detours[i].url()));
-        cluster.start_with(i, &env).await;
-    }
+    let Detoured { cluster, detours, .. } =
+        Detoured::start(Cluster::new(3, &[]), Route::default(), Some(1000)).await;
     let leader = cluster.wait_leader().await;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let detour = &detours[follower];

@@ -427,6 +427,30 @@ async fn a_leader_whose_disk_hangs_hands_over() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_disk_hangs_is_not_ready_and_no_candidate() {
+    let lab = Lab::started().await;
+    let cluster = &lab.cluster;
+    let leader = cluster.wait_leader().await;
+    let follower = (leader + 1) % 3;
+    lab.slow_disk(follower, ".seg", STUCK_MS).await;
+    cluster.put(leader, "/key/a", "1").await.expect(200);
+    eventually(PATIENCE, || async {
+        let ready = cluster.get(follower, "/readyz").await;
+        if ready.status == 503 { Ok(()) } else { Err(ready.text()) }
+    })
+    .await;
+
+    // Longer than any lease, and than the time after which the leader connects again.
+    let began = std::time::Instant::now();
+    while began.elapsed().as_secs() < 4 {
+        let ready = cluster.get(follower, "/readyz").await.expect(503).text();
+        assert!(ready.contains("disk does not finish its writes"), "{ready}");
+        assert_eq!(cluster.status(follower).await.expect("it answers")["role"], "follower");
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+}
+
 /// The other nodes are a majority, so the write is committed. If the node showed the write and then lost it
 /// in a crash, its local reads would go back in time.
 #[tokio::test(flavor = "multi_thread")]

@@ -16,6 +16,7 @@ mod commands_keys;
 mod damage;
 mod detour;
 mod disk_faults;
+mod distance;
 mod docs;
 mod etcd_flags;
 mod etcd_gateway;

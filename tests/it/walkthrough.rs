@@ -4,26 +4,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, PATIENCE, PATIENT, Request, eventually};
+use crate::support::{Cluster, Detoured, Observer, PATIENCE, PATIENT, Request, Route, eventually};
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
 const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), PATIENT];
 /// A refusal must come early: much earlier than the five seconds that a request may wait by default.
 const EARLY: Duration = Duration::from_secs(3);
 
-/// Step 1: node-1 leads first. On a busy machine, another node may be faster. When that node stops, it hands
-/// its leadership to the node with the lowest name.
+/// Step 1: node-1 leads first, however busy the machine is.
 async fn chapters_cluster() -> Cluster {
     let cluster = Cluster::started(3, CHAPTER).await;
-    loop {
-        let leader = cluster.wait_leader().await;
-        if leader == 0 {
-            return cluster;
-        }
-        cluster.term(leader);
-        cluster.wait_exit(leader).await;
-        cluster.start(leader).await;
-    }
+    assert_eq!(cluster.wait_leader().await, 0, "node-1 leads a new cluster");
+    cluster
 }
 
 async fn status_is(cluster: &Cluster, i: usize, role: &str, leader: &str) {
@@ -45,8 +37,21 @@ async fn value_is(cluster: &Cluster, i: usize, key: &str, value: serde_json::Val
 
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_1_to_8() {
-    // Step 1: start the cluster. Step 2: ask every node.
     let cluster = chapters_cluster().await;
+    follow_the_chapter(&cluster, cluster.start(0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_1_to_8_with_150_ms_between_the_nodes() {
+    let route = Route { round_trip: Duration::from_millis(150), ..Route::default() };
+    let far = Detoured::start(Cluster::new(3, CHAPTER), route, Some(3000)).await;
+    assert_eq!(far.cluster.wait_leader().await, 0, "node-1 leads a new cluster");
+    follow_the_chapter(&far.cluster, far.start_node(0)).await;
+}
+
+/// `restart` starts node-1 again.
+async fn follow_the_chapter(cluster: &Cluster, restart: impl Future<Output = ()>) {
+    // Step 1 has started the cluster. Step 2: ask every node.
     let observer = Observer::start(&cluster.ports());
     let first_term = cluster.status(0).await.expect("answers")["term"].as_u64().expect("a number");
     for (i, role) in [(0, "leader"), (1, "follower"), (2, "follower")] {
@@ -64,8 +69,8 @@ async fn steps_1_to_8() {
     }
 
     // Step 4: read from the followers, which apply a moment later.
-    value_is(&cluster, 1, "name", json!("Alice")).await;
-    value_is(&cluster, 2, "city", json!("NYC")).await;
+    value_is(cluster, 1, "name", json!("Alice")).await;
+    value_is(cluster, 2, "city", json!("NYC")).await;
     let expected = json!({"key": "name", "value": "Alice", "nodeRole": "follower"});
     cluster.get(1, "/key/name").await.expect_json(200, expected);
     let expected = json!({"totalKeys": 3, "keys": ["age", "city", "name"]});
@@ -78,17 +83,17 @@ async fn steps_1_to_8() {
 
     // Step 6: the leader fails, node-2 takes over.
     cluster.kill9(0);
-    status_is(&cluster, 1, "leader", "node-2").await;
-    status_is(&cluster, 2, "follower", "node-2").await;
+    status_is(cluster, 1, "leader", "node-2").await;
+    status_is(cluster, 2, "follower", "node-2").await;
 
     // Step 7: write to the new leader.
     let reply = cluster.put(1, "/key/newleader", "\"node-2\"").await;
     reply.expect_json(200, json!({"success": true, "leaderId": "node-2"}));
 
     // Step 8: the old leader returns as a follower and has what it missed.
-    cluster.start(0).await;
-    status_is(&cluster, 0, "follower", "node-2").await;
-    value_is(&cluster, 0, "newleader", json!("node-2")).await;
+    restart.await;
+    status_is(cluster, 0, "follower", "node-2").await;
+    value_is(cluster, 0, "newleader", json!("node-2")).await;
     let term = cluster.status(0).await.expect("answers")["term"].as_u64();
     assert!(term > Some(first_term), "a new leader has a new term");
 

@@ -82,6 +82,8 @@ pub struct Config {
     /// `ELECTION_TIMEOUT_MS`: after this silence, a node considers its leader lost. It is also the longest
     /// random wait before a campaign after that.
     pub election_timeout: Duration,
+    /// True if `ELECTION_TIMEOUT_MS` is set. Otherwise the round trip between the members is added to it.
+    pub election_timeout_is_fixed: bool,
     pub early_election: bool,
     /// `REQUEST_TIMEOUT_MS`: the time that a request may wait, unless it chooses another one.
     pub request_timeout: Duration,

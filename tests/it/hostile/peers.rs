@@ -130,7 +130,7 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
         "InstallSnapshot" => {
             let snapshot = pb::SnapshotHeader { header, vote, last, ..Default::default() };
             let part = Some(pb::snapshot_part::Part::Header(snapshot));
-            pb::SnapshotPart { part }.encode_to_vec()
+            pb::SnapshotPart { part, expected_bytes: 0 }.encode_to_vec()
         }
         "StateHash" => pb::StateHashRequest { header, at: last, format: 0 }.encode_to_vec(),
         "ChangeMembers" => {

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 pub use certs::Certs;
 pub use cluster::Cluster;
-pub use detour::Detour;
+pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
 pub use http::{Failure, Reply, Request, Session};
 pub use lab::{Lab, cut, slow};

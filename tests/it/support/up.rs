@@ -44,8 +44,7 @@ impl Up {
         let first_port = free_ports(PORTS)[0];
         let log = File::create(dir.path().join("up.log")).expect("a file in the test's own directory");
         let process = Command::new(env!("CARGO_BIN_EXE_bellwether"))
-            // The documentation is true for every policy, but only with this one does node-1 lead first.
-            .args(["up", "--election", "lowest-id", "--port", &first_port.to_string()])
+            .args(["up", "--port", &first_port.to_string()])
             .args(own_flags)
             .args(PATIENT_NODES)
             .args(flags)
@@ -62,24 +61,7 @@ impl Up {
             if ready { Ok(()) } else { Err(format!("{table}\n{}", up.log())) }
         })
         .await;
-        up.make_node_1_lead().await;
         up
-    }
-
-    /// Waits until node-1 leads, as in a new cluster. On a busy machine, another node may be faster.
-    async fn make_node_1_lead(&self) {
-        eventually(PATIENCE, || async {
-            let table = self.run("bellwether status")?;
-            let leads = |line: &&str| line.split_whitespace().nth(1) == Some("leader");
-            let leader = table.lines().find(leads).and_then(|line| line.split_whitespace().next());
-            match leader {
-                Some("node-1") => Ok(()),
-                None => Err(table),
-                // The other node hands its leadership to the node with the lowest name.
-                Some(other) => Err(self.run(&format!("bellwether node restart {other}"))?),
-            }
-        })
-        .await;
     }
 
     /// The port of the nodes, which are numbered from 1. The port after the last node is free.

@@ -17,6 +17,8 @@ const LOG_SEGMENT_BYTES: u64 = 64 * MIB;
 const LOG_MAX_BYTES: u64 = 1024 * MIB;
 /// The default of etcd.
 const MAX_REQUEST_BYTES: usize = 3 << 19;
+/// Seven heartbeats, so that a busy CPU or a slow sync does not start an election.
+pub(super) const ELECTION_TIMEOUT_MS: u64 = 350;
 /// The default of etcd: ten minutes.
 const WATCH_PROGRESS_INTERVAL_MS: u64 = 10 * 60 * 1000;
 /// Free space that remains for purging the log and the state, which need a little disk space to work.
@@ -95,8 +97,9 @@ pub struct Settings {
     pub heartbeat_ms: u64,
 
     /// After this time without a heartbeat, the leader counts as lost. Each node then waits another 30 to
-    /// 100 percent of it, at random, before it starts an election. Use the same value on every node
-    #[arg(long, env = "BELLWETHER_ELECTION_TIMEOUT_MS", value_name = "MS", default_value_t = 350)]
+    /// 100 percent of it, at random, before it starts an election. Unless you set it, the measured round trip
+    /// between the members is added. Use the same value on every node
+    #[arg(long, env = "BELLWETHER_ELECTION_TIMEOUT_MS", value_name = "MS", default_value_t = ELECTION_TIMEOUT_MS)]
     pub election_timeout_ms: u64,
 
     /// Start an election as soon as the leader's port is closed, because its process has ended. With false,

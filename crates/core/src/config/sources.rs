@@ -225,7 +225,11 @@ impl WrittenSettings {
         let settings = settings.map_err(|error| Problems(vec![Problem::new("settings", error)]))?;
         let mut problems = std::mem::take(&mut self.problems);
         match settings.validate() {
-            Ok(config) if problems.is_empty() => return Ok((settings, config)),
+            Ok(mut config) if problems.is_empty() => {
+                // The default, written down, is a choice like any other value.
+                config.election_timeout_is_fixed = self.source("election-timeout-ms").is_some();
+                return Ok((settings, config));
+            }
             Ok(_) => {}
             Err(Problems(more)) => problems.extend(more),
         }

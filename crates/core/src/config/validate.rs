@@ -215,6 +215,7 @@ impl Settings {
             ack: self.ack,
             heartbeat: Duration::from_millis(self.heartbeat_ms),
             election_timeout: Duration::from_millis(self.election_timeout_ms),
+            election_timeout_is_fixed: self.election_timeout_ms != super::settings::ELECTION_TIMEOUT_MS,
             early_election: self.early_election,
             request_timeout: Duration::from_millis(self.request_timeout_ms),
             serving_threads: self.serving_threads,

@@ -7,6 +7,7 @@
 pub mod blocks;
 pub mod clock;
 pub mod disk;
+pub mod dns;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_disk;
 pub mod from_files;
@@ -72,7 +73,7 @@ impl World {
     /// below `data_dir`. The directory is created if it is missing, and locked against a second process.
     pub fn real(data_dir: &Path, serving_threads: Option<usize>) -> io::Result<Self> {
         Ok(Self {
-            net: Arc::new(net::RealNet),
+            net: Arc::new(dns::ResolvingNet::default()),
             disk: Arc::new(disk::RealDisk::open(data_dir)?),
             etcd: None,
             clock: Arc::new(clock::SystemClock),

@@ -146,11 +146,15 @@ impl Net for RealNet {
     }
 
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect(authority).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as BoxStream)
-        })
+        Box::pin(Self::connect_to(authority))
+    }
+}
+
+impl RealNet {
+    pub(super) async fn connect_to(addresses: impl tokio::net::ToSocketAddrs) -> io::Result<BoxStream> {
+        let stream = TcpStream::connect(addresses).await?;
+        stream.set_nodelay(true)?;
+        Ok(Box::new(stream))
     }
 }
 

@@ -14,14 +14,12 @@ use crate::node::health::{Health, not_leader};
 use crate::node::writes::Writes;
 use crate::types::{ElectionPolicy, MemberId, MemberName};
 
-/// How long the hand-over waits for answers to the writes under way.
+/// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
+/// a LAN, and grow with the round trip.
 const DRAIN_WRITES: Duration = Duration::from_millis(1500);
 /// Time limits for all attempts to hand over together, and for one attempt.
 const HAND_OVER: Duration = Duration::from_secs(4);
 const ONE_HAND_OVER: Duration = Duration::from_millis(1200);
-/// A voter that is alive answers a heartbeat within this time. If writes are paused, it also
-/// catches up within this time.
-pub const PROMPT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(2);
 /// How often a leader in alarm looks for a member that can take over.
 const GIVE_WAY: Duration = Duration::from_millis(500);
@@ -48,8 +46,9 @@ impl HandOver {
     /// the log message "Handing over to node-2 ...". Returns when this node is no longer the leader,
     /// or when no other member can take over.
     pub async fn give_up(&self, why: &str) {
-        soon(Instant::now() + DRAIN_WRITES, || self.writes.unanswered() == 0).await;
-        let deadline = Instant::now() + HAND_OVER;
+        let timing = self.consensus.timing();
+        soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.unanswered() == 0).await;
+        let deadline = Instant::now() + timing.allow(HAND_OVER, 6);
         while self.leads() && Instant::now() < deadline {
             let view = transfer_view(&self.consensus);
             let Some(to) = successor(self.election, &view) else {
@@ -97,7 +96,7 @@ impl HandOver {
             let why = "with ELECTION=highest-id the highest name leads: it would take the leadership back";
             return Err(Error::Invalid(why.to_owned()));
         }
-        let (view, lease) = (self.consensus.view(), self.consensus.options().lease());
+        let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());
         let stays = |member: &&MemberView| {
             !member.draining && member.answered_ago.is_some_and(|ago| ago < lease) && member.id != me
         };
@@ -112,7 +111,7 @@ impl HandOver {
     /// Hands the leadership to `to`. First `to` must answer: a frozen node would take the
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
     async fn hand_to(&self, to: MemberId) -> Result<()> {
-        let asked = Instant::now();
+        let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
         let answers = || {
             let ago = self.consensus.view().member(to).and_then(|member| member.answered_ago);
             ago.is_some_and(|ago| ago < asked.elapsed())
@@ -120,12 +119,12 @@ impl HandOver {
         let has_everything =
             || transfer_view(&self.consensus).voters.iter().any(|voter| voter.id == to && voter.caught_up);
         let missing = || not_now("that voter");
-        if !soon(asked + PROMPT, answers).await {
+        if !soon(asked + prompt, answers).await {
             return Err(missing());
         }
-        let paused = tokio::time::timeout(PROMPT, self.writes.pause()).await;
+        let paused = tokio::time::timeout(prompt, self.writes.pause()).await;
         let _paused = paused.map_err(|_| missing())??;
-        if !soon(Instant::now() + PROMPT, has_everything).await {
+        if !soon(Instant::now() + prompt, has_everything).await {
             return Err(missing());
         }
         self.transfer(to, "as requested").await;
@@ -141,7 +140,7 @@ impl HandOver {
         let name = view.member(to).map(|member| member.name.to_string()).unwrap_or_default();
         self.consensus.narrate(&format!("Handing over to {name} {why}"));
         self.consensus.transfer(to).await;
-        soon(Instant::now() + ONE_HAND_OVER, || !self.leads()).await;
+        soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;
     }
 }
 

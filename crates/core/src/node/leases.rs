@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
+use crate::node::consensus::Consensus;
 use crate::node::health::Health;
 use crate::node::lease_clock::LeaseClock;
 use crate::node::storage::mvcc::Store;
@@ -85,9 +86,7 @@ pub struct Leases {
     pub store: Store,
     pub writes: Arc<Writes>,
     pub health: Arc<Health>,
-    /// The time after a lease's deadline until the lease ends: one election timeout. The answer to a
-    /// keep-alive can be on its way for that long without the election of another leader.
-    pub grace: Duration,
+    pub consensus: Consensus,
 }
 
 impl Leases {
@@ -108,12 +107,15 @@ impl Leases {
         }
         let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
         let written_ms = self.store.lease_clock_ms();
-        let grace_ms = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
+        // The answer to a keep-alive can be on its way for that long without the election of another leader.
+        let grace = self.consensus.timing().lease();
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = duty.command() else { return false };
         // If the write fails, the next look finds the same work.
-        self.writes.submit_as_leader(op, WRITE_TIMEOUT).await.is_ok() && full
+        self.writes.submit_as_leader(op, self.consensus.timing().allow(WRITE_TIMEOUT, 2)).await.is_ok()
+            && full
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::env::World;
 use crate::metrics::Metrics;
-use crate::types::{ClusterId, ElectionPolicy, MemberId};
+use crate::types::{ClusterId, MemberId};
 
 use super::consensus::network::faults::Faults;
 use super::consensus::network::pool::PeerRefusal;
@@ -234,9 +234,12 @@ impl Node {
             store: store.clone(),
             writes: writes.clone(),
             health: health.clone(),
-            grace: config.election_timeout,
+            consensus: consensus.clone(),
         };
         tasks.spawn(leases.look_after());
+        tasks.spawn(consensus.clone().keep_connected());
+        tasks.spawn(consensus.clone().watch_large_packets());
+        tasks.spawn(consensus.clone().purge_after_snapshots());
         tasks.spawn(election::drive(consensus.clone(), election, metrics.clone()));
         tasks.spawn(narrate::narrate(consensus.clone()));
         tasks.spawn(story.tell(consensus.clone()));
@@ -260,7 +263,7 @@ impl Node {
         tasks.spawn(watch_refusals(health.clone(), refusals));
         if let Some(tls) = world.security.tls.clone() {
             let pool = consensus.pool().clone();
-            tasks.spawn(tls.keep_renewing(async move || pool.renew_connections().await));
+            tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
         }
         let running = Running { consensus, writes, reads, hand_over, members, registration, comparer };
         // A node joins a cluster only once.
@@ -279,9 +282,9 @@ impl Node {
             run: local.identity.lock().run,
             url: config.own_url(),
             client_urls: config.listeners.client_urls.clone(),
-            heartbeat: config.heartbeat,
-            election_timeout: config.election_timeout,
-            engine_elects: config.election == ElectionPolicy::Raft,
+            name: config.name.clone(),
+            timing: local.timing(),
+            policy: config.election,
             early_election: config.early_election,
             snapshot_every: config.snapshot_every_entries,
             log_keep: config.log_keep_entries,

@@ -14,8 +14,9 @@ use crate::env::net::Remote;
 use crate::env::tls::Certificate;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::ask::{Answer, MAX_QUESTIONS, Question};
+use crate::node::consensus::network::connection::authority;
 use crate::node::consensus::network::faults::{LINK_IS_CUT, Link, through};
-use crate::node::consensus::network::pool::{Lane, PeerRefusal, authority};
+use crate::node::consensus::network::pool::{Lane, PeerRefusal};
 use crate::node::consensus::network::{MAX_MESSAGE_BYTES, RefusalKind, refusal};
 use crate::node::consensus::types::vote_from_pb;
 use crate::node::consensus::view::MemberView;
@@ -142,7 +143,11 @@ impl PeerService {
         let url = header.map(|header| header.url.clone()).unwrap_or_default();
         let admitted = self.identify(sender, header).await?;
         let place = SenderPlace { url, ip: sender.ip };
-        admitted.running.registration.register_before_answering(admitted.from, &place).await?;
+        let (registration, from) = (admitted.running.registration.clone(), admitted.from);
+        // Over a long way this may outlast the sender's patience. It goes on, for the sender's next attempt.
+        let registering =
+            tokio::spawn(async move { registration.register_before_answering(from, &place).await });
+        registering.await.map_err(|error| Status::unavailable(error.to_string()))??;
         Ok(admitted)
     }
 
@@ -203,25 +208,28 @@ pub async fn watch_refusals(health: Arc<Health>, mut refusals: mpsc::UnboundedRe
     }
 }
 
-async fn answer(admitted: Arc<Admitted>, question: pb::Question) -> Result<pb::Answer, Status> {
+/// `None` if the laboratory has lost the question or its answer. Pings measure the real network, so it lets
+/// them pass.
+async fn answer(admitted: Arc<Admitted>, question: pb::Question) -> Option<pb::Answer> {
     let running = &admitted.running;
-    let answering = async {
-        match question.question {
-            Some(Question::Heartbeat(message)) => {
-                running.consensus.server().heartbeat(message).await.map(Answer::Heartbeat)
-            }
-            Some(Question::ReadIndex(question)) => {
-                Ok(Answer::ReadIndex(read_index(&admitted, question).await))
-            }
-            Some(Question::Forward(writes)) => {
-                Ok(Answer::Forward(running.writes.submit_forwarded(writes).await))
-            }
-            None => Err(Status::invalid_argument("the request is unknown to this version")),
-        }
+    let link = admitted.link.as_ref().filter(|_| !matches!(question.question, Some(Question::Ping(_))));
+    if let Some(link) = link {
+        link.receive.deliver(Lane::Control).await?;
+    }
+    let answer = match question.question {
+        Some(Question::Ping(_)) => Answer::Pong(pb::Done {}),
+        Some(Question::Heartbeat(message)) => match running.consensus.server().heartbeat(message).await {
+            Ok(reply) => Answer::Heartbeat(reply),
+            Err(status) => Answer::Failed(status.message().to_owned()),
+        },
+        Some(Question::ReadIndex(question)) => Answer::ReadIndex(read_index(&admitted, question).await),
+        Some(Question::Forward(writes)) => Answer::Forward(running.writes.submit_forwarded(writes).await),
+        None => Answer::Failed("the request is unknown to this version".to_owned()),
     };
-    let answer = admitted.answer(answering).await.map(Response::into_inner);
-    let answer = answer.unwrap_or_else(|status| Answer::Failed(status.message().to_owned()));
-    Ok(pb::Answer { id: question.id, answer: Some(answer) })
+    if let Some(link) = link {
+        link.send.deliver(Lane::Control).await?;
+    }
+    Some(pb::Answer { id: question.id, answer: Some(answer) })
 }
 
 async fn read_index(admitted: &Admitted, question: pb::ReadIndexRequest) -> pb::ReadIndexReply {
@@ -282,7 +290,9 @@ impl Peer for PeerService {
         // A broken stream ends the input; who asks opens another one.
         let questions = questions.scan((), |(), question| std::future::ready(question.ok()));
         let answers = questions.map(move |question| answer(admitted.clone(), question));
-        Ok(Response::new(Box::pin(answers.buffer_unordered(MAX_QUESTIONS))))
+        Ok(Response::new(Box::pin(
+            answers.buffer_unordered(MAX_QUESTIONS).filter_map(std::future::ready).map(Ok),
+        )))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Reply<pb::VoteReply> {
@@ -308,7 +318,7 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Reply<pb::SnapshotReply> {
         let (sender, mut parts) = (Sender::of(&request), request.into_inner());
-        let Some(pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)) }) =
+        let Some(pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)), .. }) =
             first_message(&mut parts).await?
         else {
             return Err(Status::invalid_argument("a snapshot without its header"));

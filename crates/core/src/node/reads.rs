@@ -18,9 +18,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
+use crate::env::Timer;
 use crate::env::planted::{Bug, is_planted};
 use crate::env::threads::{AnswerSender, Answers, answer_channel};
 use crate::error::{Error, Result};
@@ -42,9 +43,11 @@ const POLL: Duration = Duration::from_millis(5);
 /// The least time between two looks of a request that waits for a change. Many such requests must
 /// not take the processor from busy writers.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// Timeout for a confirmation by a quorum, including its repetitions while this node still counts
-/// as the leader.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+/// The next round gathers reads until the last one is answered, but at most for this time. On a LAN, rounds
+/// are then as large as the load allows. Over a long way they overlap, so that a read takes one round trip.
+const MAX_GATHER: Duration = Duration::from_millis(2);
+/// The most rounds at the same time. They last for a round trip of half a second.
+const MAX_ROUNDS: usize = 256;
 /// Pause before the next attempt of a leader that no quorum confirmed, but that still counts as the
 /// leader.
 const CONFIRM_AGAIN: Duration = Duration::from_millis(10);
@@ -146,7 +149,8 @@ impl Reads {
         if cluster.may_serve() {
             return Ok(());
         }
-        let until = deadline.min(cluster.recovery_deadline);
+        // A node connects, registers and hears its leader in about twenty round trips.
+        let until = deadline.min(cluster.joined + cluster.consensus.timing().allow(RECOVERY_WAIT, 20));
         let recovered = tokio::time::timeout_at(until, cluster.consensus.recovered()).await;
         recovered.map_err(|_| Error::NotReady {
             why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; use ?consistency=stale to read it anyway".to_owned(),
@@ -255,15 +259,15 @@ pub struct ReadIndex {
 type ReadOutcome = std::result::Result<ReadIndex, ReadFailure>;
 
 /// The reads of a node that is a member of a cluster. Gathers them into rounds of confirmation. A
-/// round serves only reads that arrived before it began.
+/// round serves only reads that arrived before it began, so rounds may overlap and end in any order.
 pub struct ClusterReads {
     queue: mpsc::UnboundedSender<AnswerSender<ReadOutcome>>,
     consensus: Consensus,
     clock: LeaseClock,
     /// Everything applied before the last stop is applied again.
     recovered: AtomicBool,
-    /// When local reads stop waiting for that.
-    recovery_deadline: Instant,
+    /// The time from which local reads wait for that.
+    joined: Instant,
 }
 
 impl ClusterReads {
@@ -280,7 +284,7 @@ impl ClusterReads {
             consensus: consensus.clone(),
             clock: clock.clone(),
             recovered: AtomicBool::new(recovered),
-            recovery_deadline: Instant::now() + RECOVERY_WAIT,
+            joined: Instant::now(),
         };
         (Arc::new(reads), rounds(consensus, clock, waiting))
     }
@@ -329,7 +333,8 @@ impl ClusterReads {
     /// also finds the reason if this node does not lead.
     async fn confirmed_by_asker(&self, asker: MemberId, its_vote: Option<RaftVote>) -> Option<ReadIndex> {
         let confirming = self.consensus.confirmed_by_asker(asker, its_vote.as_ref()?);
-        let at = tokio::time::timeout(ROUND_TIMEOUT, confirming).await.ok()?.ok()??;
+        let at =
+            tokio::time::timeout(self.consensus.timing().read_round(), confirming).await.ok()?.ok()??;
         Some(ReadIndex { index: at.index, lease_clock_ms: self.clock.now_ms() })
     }
 }
@@ -339,26 +344,39 @@ async fn rounds(
     clock: LeaseClock,
     mut waiting: mpsc::UnboundedReceiver<AnswerSender<ReadOutcome>>,
 ) {
-    let mut round = Vec::new();
-    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
+    let (rounds, mut next_turn) = (Arc::new(Semaphore::new(MAX_ROUNDS)), Timer::default());
+    let mut readers = Vec::new();
+    while waiting.recv_many(&mut readers, usize::MAX).await > 0 {
+        let Ok(permit) = rounds.clone().acquire_owned().await else { return };
         // Let other tasks run first: the reads that they send join this round.
         tokio::task::yield_now().await;
-        while let Ok(reader) = waiting.try_recv() {
-            round.push(reader);
+        readers.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
+        if is_planted(Bug::ReadJoinsEarlierRound) {
+            let outcome = round(&consensus, &clock).await;
+            readers.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
+            answer(std::mem::take(&mut readers), &outcome);
+            continue;
         }
-        let outcome = match tokio::time::timeout(ROUND_TIMEOUT, one_answer(&consensus, &clock)).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(ReadFailure::NoQuorum(format!("no quorum answered within {ROUND_TIMEOUT:?}"))),
-        };
-        while is_planted(Bug::ReadJoinsEarlierRound)
-            && let Ok(later) = waiting.try_recv()
-        {
-            round.push(later);
-        }
-        let mut answers = Answers::default();
-        round.drain(..).for_each(|reader| answers.add(reader, outcome.clone()));
-        answers.send();
+
+        let (consensus, clock, readers) = (consensus.clone(), clock.clone(), std::mem::take(&mut readers));
+        let confirming = tokio::spawn(async move {
+            answer(readers, &round(&consensus, &clock).await);
+            drop(permit);
+        });
+        let _ = next_turn.before(Instant::now() + MAX_GATHER, confirming).await;
     }
+}
+
+fn answer(readers: Vec<AnswerSender<ReadOutcome>>, outcome: &ReadOutcome) {
+    let mut answers = Answers::default();
+    readers.into_iter().for_each(|reader| answers.add(reader, outcome.clone()));
+    answers.send();
+}
+
+async fn round(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
+    let limit = consensus.timing().read_round();
+    let late = |_| Err(ReadFailure::NoQuorum(format!("no quorum answered within {limit:.1?}")));
+    tokio::time::timeout(limit, one_answer(consensus, clock)).await.unwrap_or_else(late)
 }
 
 /// Asks again if the leader changes before it answers. That is safe, because a read changes

@@ -33,11 +33,12 @@ const MAX_BROKEN_OFF: usize = 1024;
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-fn builder(limits: &Limits) -> h2::server::Builder {
+fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
+    let scale = if is_member { limits::H2_MEMBER_WINDOW_FACTOR } else { 1 };
     let mut builder = h2::server::Builder::new();
     builder
-        .initial_window_size(limits::H2_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_BYTES)
+        .initial_window_size(limits::H2_STREAM_WINDOW_BYTES * scale)
+        .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_BYTES * scale)
         .max_frame_size(limits::H2_FRAME_BYTES)
         .max_concurrent_streams(limits.max_streams + limits::H2_REFUSED_STREAMS)
         .max_header_list_size(u32::try_from(limits.max_header_bytes).unwrap_or(u32::MAX))
@@ -50,7 +51,10 @@ fn builder(limits: &Limits) -> h2::server::Builder {
 /// requests are answered.
 pub async fn serve<A: Application>(io: Watched, requests: &Requests<A>) {
     // Here and below, an error is the client's fault, and h2 has already reported it to the client.
-    let Ok(mut connection) = builder(requests.limits()).handshake(io).await else { return };
+    let Ok(mut connection) = builder(requests.limits(), requests.activity().is_member()).handshake(io).await
+    else {
+        return;
+    };
     let mut pings = connection.ping_pong().map(|pings| Pings::new(pings, requests.limits()));
     let mut draining = pin!(requests.draining());
     let (mut drains, mut begun) = (false, Vec::new());

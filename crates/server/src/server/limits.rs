@@ -42,6 +42,9 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// Unread bytes that one HTTP/2 connection may have in transit: four whole values.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The windows of another member are larger by this factor. A stream carries at most one window in each round
+/// trip, which is then 14 MB/s at 300 ms.
+pub const H2_MEMBER_WINDOW_FACTOR: u32 = 4;
 /// The size of an HTTP/2 frame, which is read as a whole. A leader's message with many writes then fits into
 /// one frame, instead of one frame for each 16 KiB.
 pub const H2_FRAME_BYTES: u32 = 256 << 10;

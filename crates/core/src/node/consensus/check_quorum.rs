@@ -19,6 +19,7 @@ pub struct Restrictions {
     disk_low: Arc<AtomicBool>,
     disk_stalled: Arc<AtomicBool>,
     only_disk_stalled: Arc<AtomicBool>,
+    loses_large_packets: Arc<AtomicBool>,
 }
 
 impl Restrictions {
@@ -61,6 +62,15 @@ impl Restrictions {
 
     pub fn is_only_disk_stalled(&self) -> bool {
         self.only_disk_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Notes whether this node's large packets fail to reach a majority (`large_packets`).
+    pub fn set_loses_large_packets(&self, loses: bool) {
+        self.loses_large_packets.store(loses, Ordering::Relaxed);
+    }
+
+    pub fn loses_large_packets(&self) -> bool {
+        self.loses_large_packets.load(Ordering::Relaxed)
     }
 }
 

@@ -9,7 +9,6 @@
 //! protecting the leader's lease, as it does when a leader hands over.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -31,8 +30,6 @@ pub struct Detector {
     pool: PeerPool,
     options: Options,
     stream_ended: Notify,
-    /// The term of the last leader whose lease this node gave up.
-    released: AtomicU64,
 }
 
 /// Exists as long as a leader's stream of entries.
@@ -46,8 +43,7 @@ impl Drop for StreamGuard {
 
 impl Detector {
     pub fn new(raft: Raft, leader_contact: LeaderContact, pool: PeerPool, options: Options) -> Arc<Self> {
-        let (stream_ended, released) = (Notify::new(), AtomicU64::new(0));
-        Arc::new(Self { raft, leader_contact, pool, options, stream_ended, released })
+        Arc::new(Self { raft, leader_contact, pool, options, stream_ended: Notify::new() })
     }
 
     pub fn guard_stream(self: &Arc<Self>) -> StreamGuard {
@@ -78,7 +74,8 @@ impl Detector {
         };
         if !contact.gone {
             // A candidate may wait for this node's vote, and it does not wait for long.
-            let timeout = self.options.shortest_extra() / 2;
+            let timing = self.pool.distances().timing();
+            let timeout = timing.allow(timing.shortest_wait() / 2, 2);
             if !self.pool.peer(contact.leader, &member).refuses(timeout).await {
                 return false;
             }
@@ -93,7 +90,6 @@ impl Detector {
                 return false;
             }
         }
-        self.released.store(contact.term, Ordering::Relaxed);
         // A transfer to the ended leader itself starts no campaign, but lets this node vote at once. An error
         // means that the engine has stopped, which is handled elsewhere.
         let release = TransferLeaderRequest::new(vote, contact.leader.0, None);
@@ -101,17 +97,16 @@ impl Detector {
         true
     }
 
-    /// Whether the leader has sent messages again after this node took its process for ended. The engine does
-    /// not renew a lease that it gave up in the same term, so this node must protect the leader itself.
+    /// Whether this node refuses votes because its leader is alive. The engine's own lease is not enough: it
+    /// does not grow with the round trip, and is not renewed in a term in which it was given up.
     pub fn protects_leader(&self) -> bool {
-        let released = self.released.load(Ordering::Relaxed);
-        self.leader().is_some_and(|(contact, ..)| !contact.gone && contact.term == released)
+        self.leader().is_some_and(|(contact, ..)| !contact.gone)
     }
 
     /// The leader that this node follows, and its last message, until the lease is over.
     fn leader(&self) -> Option<(LastContact, RaftVote, Member)> {
-        let contact =
-            self.leader_contact.last().filter(|contact| contact.at.elapsed() <= self.options.lease())?;
+        let lease = self.pool.distances().timing().lease();
+        let contact = self.leader_contact.last().filter(|contact| contact.at.elapsed() <= lease)?;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let RaftVote { leader_id, committed } = metrics.vote;

@@ -3,7 +3,7 @@
 //! [`Consensus`] is the handle. It proposes batches, confirms the leadership for reads, shows the state of
 //! the cluster ([`view::View`]), changes the membership, and hands over the leadership. `log_store` and
 //! `state_machine` connect the engine to our storage, `network` carries its messages, and `election` decides
-//! which node asks for votes, and when. The engine alone decides votes and commits.
+//! which node asks for votes, and when. `timing` has all deadlines. The engine alone decides votes and commits.
 //!
 //! Other modules of `node` batch the writes, set deadlines and decide who may join.
 
@@ -15,16 +15,20 @@ pub mod election;
 pub mod events;
 mod fitness;
 mod following;
+mod large_packets;
 mod leader_contact;
 mod log_store;
 mod members;
 pub mod network;
 mod options;
+mod purge;
 mod read_index;
 pub mod reported_role;
 mod runtime;
 mod state_machine;
 mod testing;
+mod tie_break;
+pub mod timing;
 pub mod types;
 pub mod view;
 
@@ -57,6 +61,7 @@ use crate::types::{LogId, LogIndex, MemberId, MemberName, Role, Term};
 pub use self::committed::MissingEntries;
 use self::detector::Detector;
 use self::events::{EventKind, Events};
+pub use self::large_packets::LARGE_PACKETS_LOST;
 use self::leader_contact::LeaderContact;
 use self::log_store::LogStore;
 use self::network::addresses::Addresses;
@@ -64,11 +69,14 @@ use self::network::client::NetworkFactory;
 use self::network::disk_progress::DiskProgress;
 use self::network::faults::Faults;
 use self::network::pool::{Peer, PeerPool, PeerRefusal};
+use self::network::progress::{ProgressSlot, SnapshotProgress};
 use self::network::server::RaftServer;
 pub use self::options::Options;
 pub use self::read_index::ConfirmError;
 use self::reported_role::{Facts, ReportedRole};
 use self::state_machine::StateMachine;
+use self::tie_break::TieBreak;
+use self::timing::Timing;
 use self::types::{
     Aim, EncodedBatch, Member, PersistedSlot, Raft, RaftMembership, RaftMetrics, TypeConfig,
     encode_membership, from_raft_id, from_raft_vote,
@@ -130,8 +138,9 @@ struct Inner {
     options: Options,
     started: Instant,
     draining: Arc<AtomicBool>,
-    /// See [`Consensus::wait_for_election`].
-    election_runs: AtomicBool,
+    tie_break: TieBreak,
+    /// The snapshot that this node receives.
+    receiving: ProgressSlot,
     /// See [`LogStore::vote_ms`].
     vote_ms: Arc<AtomicU64>,
     disk_progress: Arc<Mutex<DiskProgress>>,
@@ -182,11 +191,20 @@ impl Consensus {
         let events = Arc::new(Events::new(world.clock.clone()));
         // The pool adds each receiver.
         let header = options.header_to(MemberId(0));
-        let (pool, news) =
-            PeerPool::new(world.net.clone(), header, faults, addresses, metrics, events.clone());
+        let (pool, news) = PeerPool::new(
+            world.net.clone(),
+            header,
+            options.timing,
+            faults,
+            addresses,
+            metrics,
+            events.clone(),
+        );
         let machine =
             StateMachine::new(store.clone(), log.clone(), world.workers.clone(), options.newest_format);
-        let network = NetworkFactory::new(pool.clone(), log.clone(), world.workers.clone());
+        let tie_break = TieBreak::default();
+        let network =
+            NetworkFactory::new(pool.clone(), log.clone(), world.workers.clone(), tie_break.clone());
         let log_store = LogStore::new(log.clone());
         let vote_ms = log_store.vote_ms();
         let raft = Raft::new(options.me.0, Arc::new(config), network, log_store, machine.clone())
@@ -208,7 +226,8 @@ impl Consensus {
             options,
             started: Instant::now(),
             draining: Arc::default(),
-            election_runs: AtomicBool::new(false),
+            tie_break,
+            receiving: ProgressSlot::default(),
             vote_ms,
             disk_progress: Arc::new(Mutex::new(DiskProgress::new())),
             missing: Arc::new(watch::Sender::new(None)),
@@ -224,6 +243,11 @@ impl Consensus {
         &self.inner.options
     }
 
+    /// The deadlines at the round trip to the farthest voter.
+    pub fn timing(&self) -> Timing {
+        self.inner.pool.distances().timing()
+    }
+
     /// The receiver of messages to the engine, for the peer service.
     pub fn server(&self) -> RaftServer {
         let inner = &*self.inner;
@@ -235,11 +259,19 @@ impl Consensus {
             leader_contact: inner.leader_contact.clone(),
             detector: inner.detector.clone(),
             me: inner.options.me,
+            policy: inner.options.policy,
             draining: inner.draining.clone(),
             restrictions: inner.pool.restrictions().clone(),
             disk_progress: inner.disk_progress.clone(),
+            tie_break: inner.tie_break.clone(),
+            receiving: inner.receiving.clone(),
             missing: inner.missing.clone(),
         }
+    }
+
+    /// The snapshot that this node receives, even if its log does not name it as a member yet.
+    pub fn receiving(&self) -> Option<SnapshotProgress> {
+        self.inner.receiving.get()
     }
 
     pub fn pool(&self) -> &PeerPool {
@@ -317,7 +349,7 @@ impl Consensus {
         let configs = metrics.membership_config.membership().get_joint_config();
         let voter = configs.iter().any(|voters| voters.contains(&me.0));
         let alone = voter && configs.iter().flatten().all(|id| *id == me.0);
-        let last_contact = self.inner.leader_contact.last();
+        let (last_contact, timing) = (self.inner.leader_contact.last(), self.timing());
         let heard =
             last_contact.filter(|contact| contact.term == metrics.current_term && contact.leader != me);
         Facts {
@@ -331,8 +363,9 @@ impl Consensus {
                 .filter(|contact| contact.gone && contact.leader != me)
                 .map(|contact| contact.leader),
             silent_for: since(last_contact.map_or(self.inner.started, |contact| contact.at)),
-            lease: self.inner.options.lease(),
-            quorum_timeout: self.inner.options.quorum_timeout(),
+            disk_stalled: self.inner.pool.restrictions().is_disk_stalled(),
+            lease: timing.lease(),
+            quorum_timeout: timing.quorum_timeout(),
         }
     }
 
@@ -357,7 +390,7 @@ impl Consensus {
             alone: facts.alone,
             silent_for: facts.silent_for,
             gone_leader: facts.gone_leader,
-            disk_stalled: self.inner.pool.restrictions().is_disk_stalled(),
+            disk_stalled: facts.disk_stalled,
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: self.inner.store.applied().last.map(|id| id.index),
@@ -370,8 +403,9 @@ impl Consensus {
 
     fn member_view(&self, metrics: &RaftMetrics, id: MemberId, member: &Member) -> MemberView {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&id.0).copied().flatten());
-        let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&id.0).copied().flatten());
         let peer = (id != self.inner.options.me).then(|| self.inner.pool.peer(id, member));
+        let follower = peer.as_ref().filter(|_| metrics.state == ServerState::Leader);
+        let snapshot = peer.as_ref().map_or(&self.inner.receiving, |peer| peer.snapshot_progress()).get();
         let url = self.addresses().find(id, &member.url);
         MemberView {
             id,
@@ -382,7 +416,9 @@ impl Consensus {
             aim: member.aim,
             voter: metrics.membership_config.membership().voter_ids().any(|voter| voter == id.0),
             matched: matched.map(|id| id.index),
-            answered_ago: answered.map(|at| at.elapsed()),
+            answered_ago: follower.and_then(|peer| peer.followed_ago(metrics.current_term)),
+            round_trip: self.inner.pool.distances().round_trip(id),
+            snapshot,
             unreachable: peer.as_ref().is_some_and(|peer| peer.is_silent()),
             draining: peer.is_some_and(|peer| peer.is_draining()),
         }
@@ -406,7 +442,7 @@ impl Consensus {
             if let Err(fatal) = &metrics.borrow_watched().running_state {
                 return fatal.to_string();
             }
-            tokio::time::sleep(self.options().heartbeat).await;
+            tokio::time::sleep(self.timing().heartbeat).await;
         }
     }
 
@@ -449,7 +485,9 @@ impl Consensus {
 
     /// Silences this leader, or lets it send again. `unanswered` is the time since a quorum last answered.
     fn silence_without_quorum(&self, unanswered: Duration) {
-        self.inner.pool.restrictions().set_silent(!self.options().check_quorum().may_send(unanswered));
+        let restrictions = self.inner.pool.restrictions();
+        let may_send = self.timing().check_quorum().may_send(unanswered);
+        restrictions.set_silent(!may_send || restrictions.loses_large_packets());
     }
 
     /// Asks `to` to take over.
@@ -474,18 +512,6 @@ impl Consensus {
         if let Err(error) = self.inner.machine.flush().await {
             tracing::warn!(%error, "cannot write the state to disk while stopping");
         }
-    }
-
-    /// Deletes log entries that the table holds, even if there are few. Large values can make such a log
-    /// large. Each call deletes the entries that the previous call has written to the table.
-    pub async fn trim_log(&self) {
-        let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
-        let trigger = self.inner.raft.trigger();
-        // An error means that the engine has stopped, which is handled elsewhere.
-        if let Some(snapshot) = snapshot {
-            let _ = trigger.purge_log(snapshot.index).await;
-        }
-        let _ = trigger.snapshot().await;
     }
 
     /// Writes everything applied to disk.

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -17,7 +16,7 @@ use crate::env::planted::{Bug, is_planted};
 use crate::types::{LogId, MemberId};
 
 use super::Consensus;
-use super::network::client::{Confirmation, ask_to_confirm};
+use super::network::heartbeat::{Confirmation, ask_to_confirm};
 use super::network::pool::Peer;
 use super::types::{RaftMembership, RaftVote, from_raft_id, to_raft_id, to_raft_vote};
 
@@ -45,12 +44,10 @@ impl Consensus {
     pub async fn confirm_leadership(&self) -> Result<LogId, ConfirmError> {
         let Leadership { vote, membership, committed } = self.leadership().await?;
         let read_index = self.read_index(vote.leader_id.term, committed).await?;
-        // A later answer is as useless as none.
-        let timeout = self.options().lease() * 2;
         if is_planted(Bug::ReadIndexWithoutRound) || is_planted(Bug::StaleLease) && self.has_lease() {
             return Ok(read_index);
         }
-        self.confirmed_by_quorum(&vote, &membership, read_index, timeout).await?;
+        self.confirmed_by_quorum(&vote, &membership, read_index).await?;
         Ok(read_index)
     }
 
@@ -77,7 +74,7 @@ impl Consensus {
 
     /// Whether a lease would confirm this leader. Only a planted bug uses it.
     fn has_lease(&self) -> bool {
-        self.view().quorum_acked_ago.is_some_and(|ago| ago <= self.options().lease())
+        self.view().quorum_acked_ago.is_some_and(|ago| ago <= self.timing().lease())
     }
 
     /// This node's leadership at one moment after this call.
@@ -122,7 +119,6 @@ impl Consensus {
         vote: &RaftVote,
         membership: &RaftMembership,
         commit: LogId,
-        timeout: Duration,
     ) -> Result<(), ConfirmError> {
         let me = self.me();
         let mut confirmed = BTreeSet::from([me.0]);
@@ -132,7 +128,7 @@ impl Consensus {
         let peers = membership.nodes().filter(|(id, _)| **id != me.0);
         let mut answers: FuturesUnordered<_> = peers
             .map(|(id, member)| self.pool().peer(MemberId(*id), member))
-            .map(|peer| confirm(peer, *vote, commit, timeout))
+            .map(|peer| confirm(peer, *vote, commit))
             .collect();
         while let Some((id, answer)) = answers.next().await {
             match answer {
@@ -150,13 +146,8 @@ impl Consensus {
     }
 }
 
-async fn confirm(
-    peer: Arc<Peer>,
-    vote: RaftVote,
-    commit: LogId,
-    timeout: Duration,
-) -> (MemberId, Option<Confirmation>) {
-    let answer = ask_to_confirm(&peer, vote, to_raft_id(commit), timeout).await;
+async fn confirm(peer: Arc<Peer>, vote: RaftVote, commit: LogId) -> (MemberId, Option<Confirmation>) {
+    let answer = ask_to_confirm(&peer, vote, to_raft_id(commit)).await;
     (peer.id(), answer.ok())
 }
 

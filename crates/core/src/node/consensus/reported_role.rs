@@ -26,6 +26,8 @@ pub struct Facts {
     pub gone_leader: Option<MemberId>,
     /// The time since the last message of any leader, or since the start.
     pub silent_for: Duration,
+    /// True if this node's disk leaves a write unfinished. It cannot store a vote, so it is no candidate.
+    pub disk_stalled: bool,
     /// The time for which a leader's message counts.
     pub lease: Duration,
     /// The time for which a quorum's acknowledgement counts. It is longer than the lease, so that a leader
@@ -50,6 +52,7 @@ impl ReportedRole {
         }
         match facts.heard {
             Some((leader, ago)) if ago <= facts.lease => Self { role: Role::Follower, leader: Some(leader) },
+            _ if facts.disk_stalled => Self { role: Role::Follower, leader: None },
             _ if facts.voter && (facts.gone_leader.is_some() || facts.silent_for > facts.lease) => {
                 Self { role: Role::Candidate, leader: None }
             }
@@ -77,6 +80,7 @@ mod tests {
             heard: None,
             gone_leader: None,
             silent_for: SHORT,
+            disk_stalled: false,
             lease: LEASE,
             quorum_timeout: QUORUM_TIMEOUT,
         }
@@ -109,6 +113,7 @@ mod tests {
         assert_eq!(said(Facts { gone_leader: Some(MemberId(2)), ..facts() }), (Role::Candidate, None));
         // A node that has just started waits for a message of the leader.
         assert_eq!(said(facts()), (Role::Follower, None));
+        assert_eq!(said(Facts { disk_stalled: true, ..heard(LONG) }), (Role::Follower, None));
         // A learner never campaigns.
         assert_eq!(said(Facts { voter: false, silent_for: LONG, ..facts() }), (Role::Follower, None));
     }

@@ -3,8 +3,8 @@
 //! - Randomness comes from [`crate::env::random`]: openraft draws its election timeouts here, and a
 //!   simulation must be able to seed them.
 //! - A request may ask for more time than openraft gives it ([`allow_until`]). openraft 0.10.0-alpha.37 drops
-//!   a request for a vote after `election_timeout_min`, but a vote must reach the voter's disk first. On a
-//!   slow disk every vote would come too late. openraft 0.10.2 counts late votes by itself.
+//!   a request for a vote after `election_timeout_min`. With a slow disk or a distant voter, every vote would
+//!   come too late. openraft 0.10.2 counts late votes by itself.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

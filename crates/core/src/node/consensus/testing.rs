@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::network::addresses::Addresses;
 use super::network::faults::Faults;
+use super::timing::Timing;
 use super::types::Member;
 use super::{Consensus, Options, seed};
 use crate::env::clock::SystemClock;
@@ -15,7 +16,7 @@ use crate::env::{Disk, Security, Threads, Workers, World};
 use crate::node::storage::log::{Log, LogOptions};
 use crate::node::storage::mvcc::Store;
 use crate::proto::{BATCH_FORMAT, peer as pb};
-use crate::types::{ClusterId, MemberId};
+use crate::types::{ClusterId, ElectionPolicy, MemberId};
 
 /// The member whose engine is started.
 pub const ME: u64 = 1;
@@ -42,9 +43,14 @@ pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: W
         cluster: ClusterId(1),
         me: MemberId(ME),
         run: pb::Run { starts: 1, nonce: 1 },
-        heartbeat: LONG / 10,
-        election_timeout: LONG,
-        engine_elects: false,
+        name: Member::default().name,
+        timing: Timing {
+            heartbeat: LONG / 10,
+            election_timeout: LONG,
+            is_fixed: true,
+            round_trip: Duration::ZERO,
+        },
+        policy: ElectionPolicy::Raft,
         early_election,
         snapshot_every: 1000,
         log_keep: 1000,

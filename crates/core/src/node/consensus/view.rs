@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::node::storage::log::Vote;
 use crate::types::{Incarnation, LogIndex, MemberId, MemberName, Role, Term};
 
+use super::network::progress::SnapshotProgress;
 use super::types::{Aim, Member};
 
 /// A member, as the engine knows it.
@@ -23,6 +24,10 @@ pub struct MemberView {
     pub matched: Option<LogIndex>,
     /// On the leader: the time since the member last answered.
     pub answered_ago: Option<Duration>,
+    /// `None` for this node, and for a member that does not answer pings.
+    pub round_trip: Option<Duration>,
+    /// The snapshot that the member receives. Only the member itself and its leader know it.
+    pub snapshot: Option<SnapshotProgress>,
     /// True if the last call to the member failed.
     pub unreachable: bool,
     /// True if the member declines the leadership, because it is about to stop, its state differs from the
@@ -79,6 +84,8 @@ impl Default for MemberView {
             voter,
             matched,
             answered_ago,
+            round_trip: None,
+            snapshot: None,
             unreachable,
             draining,
         }

@@ -14,11 +14,12 @@ use crate::env::planted::{Bug, is_planted};
 use crate::env::random;
 use crate::error::{Error, Result};
 use crate::metrics::Metrics;
-use crate::node::consensus::network::pool::{authority, dial};
+use crate::node::consensus::network::connection::authority;
+use crate::node::consensus::network::progress::SnapshotProgress;
 use crate::node::consensus::types::{Aim, Member, decode_membership};
 use crate::node::consensus::view::{MemberView, View, first_http};
 use crate::node::consensus::{Consensus, ProposeError};
-use crate::node::hand_over::{HandOver, PROMPT, soon};
+use crate::node::hand_over::{HandOver, soon};
 use crate::node::health::{Health, not_leader};
 use crate::node::writes::formats::Versions;
 use crate::proto::peer::change_members_reply::Result as Outcome;
@@ -54,6 +55,10 @@ pub struct MemberStatus {
     pub has_started: bool,
     /// On the leader: the last entry known to be on that member's disk.
     pub matched: Option<LogIndex>,
+    /// The measured round trip from this node. `None` for this node, and for a member that does not answer.
+    pub round_trip: Option<Duration>,
+    /// The snapshot that the member receives, as far as this node knows.
+    pub snapshot: Option<SnapshotProgress>,
     /// The version that it runs. `None`: it has not told this node yet.
     pub version: Option<String>,
 }
@@ -69,6 +74,8 @@ impl MemberStatus {
             stays_learner: !voter && member.aim == Aim::Learn,
             has_started: member.incarnation != Incarnation::NONE,
             matched: None,
+            round_trip: None,
+            snapshot: None,
             version: None,
         }
     }
@@ -111,6 +118,8 @@ impl Members {
         };
         let status = |member: &MemberView| MemberStatus {
             matched: member.matched,
+            round_trip: member.round_trip,
+            snapshot: member.snapshot,
             version: version(member.id),
             ..MemberStatus::new(member.id, member.member(), member.voter, member.client_urls.clone())
         };
@@ -162,7 +171,7 @@ impl Members {
         let unknown = |why: String| Error::Unknown { why };
         let header = self.consensus.options().header_to(leader.id);
         let request = pb::ChangeMembersRequest { header: Some(header), change: Some(change) };
-        let client = dial(&self.local.net, &leader.url).await;
+        let client = self.local.dial(&leader.url).await;
         let mut client = client.map_err(|_| not_leader(&self.consensus))?;
         let reply = client.change_members(request).await.map_err(|status| unknown(status.to_string()))?;
         let reply = reply.into_inner();
@@ -306,7 +315,7 @@ impl Members {
             Aim::Learn | Aim::Vote => None,
         };
         if replaced.is_some_and(|old| old.id == consensus.me())
-            && self.hand_over.move_leader(None, LOOK).await.is_ok()
+            && self.hand_over.move_leader(None, consensus.timing().allow(LOOK, 3)).await.is_ok()
         {
             // The next leader goes on.
             return Ok(());
@@ -331,12 +340,13 @@ fn refused(why: Unfit, text: String) -> pb::ChangeMembersReply {
 async fn complete_last_change(consensus: &Consensus) -> Result<View, ProposeError> {
     let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
     leading().ok_or(ProposeError::NotLeader)?;
-    soon(Instant::now() + PROMPT, || consensus.view().membership_committed).await;
+    let prompt = consensus.timing().prompt();
+    soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
     if consensus.view().joint {
         consensus.leave_joint().await?;
         tracing::warn!("completed an interrupted change of the membership");
         // It may have removed this node.
-        soon(Instant::now() + PROMPT, || !consensus.view().joint).await;
+        soon(Instant::now() + prompt, || !consensus.view().joint).await;
     }
     leading().filter(|view| !view.joint).ok_or(ProposeError::NotLeader)
 }
@@ -383,7 +393,7 @@ fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Resu
 }
 
 fn answers(consensus: &Consensus, member: &MemberView) -> bool {
-    let lease = consensus.options().lease();
+    let lease = consensus.timing().lease();
     member.id == consensus.me() || member.answered_ago.is_some_and(|ago| ago < lease)
 }
 
@@ -406,7 +416,7 @@ async fn majority_answers(
         (voters.clone().count(), voters.filter(answers).count())
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;
-    if soon(asked + PROMPT, || is_enough(count())).await {
+    if soon(asked + consensus.timing().prompt(), || is_enough(count())).await {
         return Ok(());
     }
     let (all, answering) = count();

@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::env::{Disk, Net};
 use crate::node::consensus::Consensus;
-use crate::node::consensus::network::pool::{dial, root_cause};
+use crate::node::consensus::network::connection::{Client, dial, root_cause};
 use crate::node::consensus::network::refusal_kind;
+use crate::node::consensus::timing::Timing;
 use crate::node::consensus::types::{decode_member, encode_member};
 use crate::proto::log::{EtcdData, Membership};
 use crate::proto::peer as pb;
@@ -23,9 +23,6 @@ use super::bootstrap::decide::{Acquaintance, Answer, Begun};
 use super::bootstrap::founding::{Founder, FoundingSet};
 use super::identity::Identity;
 use super::invalid;
-
-/// A peer that takes longer counts as silent in this round.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// A peer's reply: what bootstrap looks at, and what identifies the process.
 #[derive(Clone, Debug)]
@@ -115,6 +112,16 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
+    /// The deadlines for a node whose round trip is not known.
+    pub fn timing(&self) -> Timing {
+        Timing::from(&*self.config)
+    }
+
+    /// Connects for a single call.
+    pub async fn dial(&self, url: &str) -> Result<Client, tonic::transport::Error> {
+        dial(&self.net, url, self.timing()).await
+    }
+
     /// Asks once.
     pub async fn ask(&self, url: &str) -> Option<Hello> {
         self.attempt(url).await.ok()
@@ -124,8 +131,7 @@ impl LocalNode {
     pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
         let me = self.introduction();
         let call = async {
-            let mut client =
-                dial(&self.net, url).await.map_err(|error| Some(root_cause(&error).to_string()))?;
+            let mut client = self.dial(url).await.map_err(|error| Some(root_cause(&error).to_string()))?;
             let reply = client.hello(pb::HelloRequest { me: Some(me) }).await;
             let reply = reply.map_err(|status| match refusal_kind(&status) {
                 Some(_) => None,
@@ -133,7 +139,7 @@ impl LocalNode {
             })?;
             decode(reply.into_inner()).map_err(|error| Some(error.to_string()))
         };
-        tokio::time::timeout(HELLO_TIMEOUT, call).await.unwrap_or(Err(None))
+        tokio::time::timeout(self.timing().handshake(), call).await.unwrap_or(Err(None))
     }
 
     /// The identity of this node in its messages.

@@ -13,13 +13,11 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use futures::future::join_all;
 
 use crate::config::Config;
 use crate::node::consensus::Consensus;
-use crate::node::consensus::network::pool::dial;
 use crate::node::consensus::types::{Aim, Member};
 use crate::node::consensus::view::{MemberView, View};
 use crate::node::health::Exit;
@@ -30,9 +28,6 @@ use super::bootstrap::founding::member_id;
 use super::bootstrap::run::Hellos;
 use super::changes::{Members, leads_as_voter};
 use super::hello::{Hello, LocalNode};
-
-/// One question to a leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 // ---- the newcomer's side
 
@@ -117,11 +112,13 @@ async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<
         etcd_member: local.identity.lock().etcd.as_ref().map_or(0, |etcd| etcd.member),
     };
     let call = async {
-        let mut client = dial(&local.net, url).await.map_err(|error| error.to_string())?;
+        let mut client = local.dial(url).await.map_err(|error| error.to_string())?;
         let reply = client.join(request).await.map_err(|status| status.message().to_owned())?;
         reply.into_inner().result.ok_or_else(|| "the reply is unknown to this version".to_owned())
     };
-    tokio::time::timeout(ASK_TIMEOUT, call).await.map_err(|_| "no answer in time".to_owned())?
+    tokio::time::timeout(local.timing().introduction(), call)
+        .await
+        .map_err(|_| "no answer in time".to_owned())?
 }
 
 /// Whether the leader has this node no longer among the members. A node is let in before it begins,

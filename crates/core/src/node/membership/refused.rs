@@ -7,19 +7,13 @@
 //! Example: this node uses TLS and the peer does not. The handshake fails, and the plain request returns
 //! a version. So the peer is a node without TLS.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::env::Net;
-use crate::node::consensus::network::pool::authority;
+use crate::node::consensus::network::connection::authority;
 
 use super::bootstrap::decide::NoAnswer;
 use super::hello::{Hello, LocalNode};
 
-/// A node answers within milliseconds. Another program may never answer.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The beginning of a reply that is read: its head, and the version of a node.
 const REPLY_BYTES: u64 = 2048;
 /// Every node with TLS answers a plain request with this text.
@@ -31,7 +25,7 @@ const OUR_VERSION: &str = "\"bellwether\"";
 pub async fn ask(local: &LocalNode, url: &str) -> Result<Hello, NoAnswer> {
     let first = local.attempt(url).await;
     let Err(Some(_)) = first else { return first.map_err(|_| NoAnswer::Silent) };
-    let heard = plain_reply(&local.net, authority(url)).await;
+    let heard = plain_reply(local, authority(url)).await;
     if heard.is_empty() {
         return Err(NoAnswer::Silent);
     }
@@ -43,16 +37,16 @@ pub async fn ask(local: &LocalNode, url: &str) -> Result<Hello, NoAnswer> {
 }
 
 /// The beginning of the reply to a plain request, or nothing.
-async fn plain_reply(net: &Arc<dyn Net>, authority: &str) -> String {
+async fn plain_reply(local: &LocalNode, authority: &str) -> String {
     let request = format!("GET /version HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n");
     let mut heard = Vec::new();
     let asking = async {
-        let mut stream = net.connect(authority).await?;
+        let mut stream = local.net.connect(authority).await?;
         stream.write_all(request.as_bytes()).await?;
         stream.take(REPLY_BYTES).read_to_end(&mut heard).await
     };
     // Only the bytes that have arrived matter, not how the connection ends.
-    let _ = tokio::time::timeout(REPLY_TIMEOUT, asking).await;
+    let _ = tokio::time::timeout(local.timing().handshake(), asking).await;
     String::from_utf8_lossy(&heard).into_owned()
 }
 

@@ -24,6 +24,7 @@
 //! while the last run lived.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,7 +39,6 @@ use tonic::{Response, Status};
 
 use crate::env::planted::{Bug, is_planted};
 use crate::node::consensus::Consensus;
-use crate::node::consensus::network::pool::dial;
 use crate::node::consensus::network::{RefusalKind, refusal, refusal_kind};
 use crate::node::consensus::view::MemberView;
 use crate::node::health::Health;
@@ -54,9 +54,11 @@ use super::hello::{LocalNode, log_id, log_id_message};
 use super::refused;
 use super::runs::{LastRun, Runs, Verdict};
 
-/// One registration: its member calls back to see whether another run is alive, and syncs a
-/// file. A start waits so long for a member that takes the call and does not answer.
-const REGISTER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The time for which a start waits for a member that does not answer, on a LAN. A member calls back to see
+/// whether another run is alive, and syncs a file.
+const START_WAIT: Duration = Duration::from_millis(1500);
+/// The time between two looks whether that wait is over.
+const LOOK: Duration = Duration::from_millis(100);
 /// Between two attempts at members that did not answer.
 const AGAIN: Duration = Duration::from_secs(1);
 /// When the log says which members were not found, and what to do: others may still be starting.
@@ -137,14 +139,21 @@ impl Registration {
         let mut told = BTreeSet::new();
         loop {
             let members = self.consensus.view().members;
-            let others: Vec<_> = members.iter().filter(|member| member.id != self.consensus.me()).collect();
+            // A member with this node's name is its former self, whose disk was lost.
+            let is_other =
+                |it: &&MemberView| it.id != self.consensus.me() && it.name != self.local.config.name;
+            let others: Vec<_> = members.iter().filter(is_other).collect();
             let ask = |member: &MemberView| {
                 let not_there = not_found(&member.url);
                 // A timeout keeps the results so far.
-                let asked = tokio::time::timeout(REGISTER_TIMEOUT, self.register_fully(member.id));
+                let asked =
+                    tokio::time::timeout(self.local.timing().introduction(), self.register_fully(member.id));
                 asked.map(|asked| asked.unwrap_or(Err(not_there)))
             };
-            let asked = join_all(others.iter().map(|member| ask(member))).await;
+            let asked = tokio::select! { biased;
+                asked = join_all(others.iter().map(|member| ask(member))) => asked,
+                never = self.stop_waiting(began) => match never {},
+            };
             self.progress.all_asked.send_replace(true);
             let is_found = !others.is_empty() || self.locator.locate_itself().await;
             // A node that comes back with an empty disk does not know the members yet.
@@ -165,6 +174,18 @@ impl Registration {
             }
             tokio::time::sleep(AGAIN).await;
         }
+    }
+
+    /// Lets this node answer when the members that are still silent count as down. Their calls go on.
+    async fn stop_waiting(&self, began: Instant) -> Infallible {
+        // A connection takes three round trips, the call back four, and the call itself one.
+        let wait =
+            || self.local.timing().at(self.consensus.pool().distances().farthest()).allow(START_WAIT, 8);
+        while began.elapsed() < wait() {
+            tokio::time::sleep(LOOK).await;
+        }
+        self.progress.all_asked.send_replace(true);
+        std::future::pending().await
     }
 
     /// Returns once `member` may have an answer from this run.
@@ -252,7 +273,7 @@ impl Registration {
         let url = url.ok_or_else(|| Unregistered::Refused(UNKNOWN_MEMBER.to_owned()))?;
         let not_there = || Unregistered::NotThere(url.clone());
         let call = async {
-            let mut client = dial(&self.local.net, &url).await.map_err(|_| not_there())?;
+            let mut client = self.local.dial(&url).await.map_err(|_| not_there())?;
             let reply = client.register(self.request_to(member, has_answered)).await;
             reply.map_err(|status| match refusal_kind(&status) {
                 None | Some(RefusalKind::WrongAddress) => not_there(),
@@ -265,7 +286,8 @@ impl Registration {
                 }
             })
         };
-        let reply = tokio::time::timeout(REGISTER_TIMEOUT, call).await.map_err(|_| not_there())?;
+        let reply =
+            tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| not_there())?;
         reply.map(Response::into_inner)
     }
 

@@ -90,7 +90,7 @@ pub async fn narrate(consensus: Consensus) {
         let changes = consensus.changes();
         narrator.look();
         // Some changes come without an event: a lease runs out in silence.
-        let heartbeat = consensus.options().heartbeat;
+        let heartbeat = consensus.timing().heartbeat;
         let pause = if narrator.untold_since.is_some() { heartbeat.min(SETTLE) } else { heartbeat };
         let _ = tokio::time::timeout(pause, changes).await;
     }
@@ -113,7 +113,7 @@ impl Narrator {
         let misses_leader = last.leader.is_some() && now.leader.is_none() && self.lost_leader == last.leader;
         // After a pause, this process will soon hear what has happened in the meantime.
         let dazed =
-            last.leads && view.engine_leads && self.awake_since.elapsed() < self.consensus.options().lease();
+            last.leads && view.engine_leads && self.awake_since.elapsed() < self.consensus.timing().lease();
         if settled && !dazed || wins || votes || misses_leader {
             let lines =
                 Story { last, now: &now, view: &view, me: self.consensus.me(), led: self.led }.lines();
@@ -126,7 +126,7 @@ impl Narrator {
 
     /// Makes a scene of the engine's state.
     fn see(&mut self, view: &View) -> Scene {
-        let (now, lease) = (Instant::now(), self.consensus.options().lease());
+        let (now, lease) = (Instant::now(), self.consensus.timing().lease());
         if now - std::mem::replace(&mut self.looked_at, now) > lease / 2 {
             self.awake_since = now;
         }
@@ -178,7 +178,9 @@ impl Narrator {
         let led_for = self.leads_since.map_or(Duration::ZERO, |since| since.elapsed());
         match member.answered_ago {
             Some(ago) => ago > timeout,
-            None => self.lost_leader == Some(member.id) || led_for > timeout,
+            None => {
+                self.lost_leader == Some(member.id) || led_for > self.consensus.timing().allow(timeout, 2)
+            }
         }
     }
 }

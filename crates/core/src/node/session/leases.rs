@@ -73,7 +73,10 @@ impl Session {
         let deadline = Instant::now() + timeout;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let attempt = left.min(self.config().election_timeout * RENEWAL_TIMEOUTS);
+            // A renewal travels to the leader, and from there to a quorum.
+            let timing =
+                self.running().map_or_else(|| self.node().local.timing(), |it| it.consensus.timing());
+            let attempt = left.min(timing.allow(timing.lease() * RENEWAL_TIMEOUTS, 2));
             let renewing = self.write::<Granted>(
                 Op::LeaseRenew(LeaseRenew { id }),
                 None,

@@ -1,7 +1,11 @@
 //! The status of a node. It comes from most services of the node, so no single service has it.
 
+use std::time::Duration;
+
+use crate::node::consensus::election::Fitness;
 use crate::node::consensus::types::Aim;
 use crate::node::consensus::view::{MemberView, Summary, View};
+use crate::node::consensus::{Consensus, LARGE_PACKETS_LOST};
 use crate::node::health::no_leader;
 use crate::node::membership::changes::MemberStatus;
 use crate::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
@@ -40,6 +44,10 @@ pub struct Status {
     pub revision: Revision,
     /// Why this node is not ready to serve; `None` when it is.
     pub not_ready: Option<String>,
+    /// A fault of the settings or of the network that does not keep this node from serving.
+    pub warning: Option<String>,
+    /// The silence after which this node gives up its leader, at the measured round trip.
+    pub election_timeout: Duration,
     pub draining: bool,
     /// This node's state is known to differ from the others'.
     pub in_alarm: bool,
@@ -72,12 +80,16 @@ impl Session {
             applied: None,
             revision: node.store.revision(),
             not_ready: Some(health.failure().unwrap_or_else(|| health.waits_for())),
+            warning: None,
+            election_timeout: node.config.election_timeout,
             draining: health.is_draining(),
             in_alarm: health.is_in_alarm(),
         };
         let Some(running) = self.running() else { return founding };
         let view = running.consensus.view();
         let leader = view.leader.and_then(|id| view.member(id));
+        let timing = running.consensus.timing();
+        let loses_packets = running.consensus.fitness() == Fitness::LosesLargePackets;
         Status {
             role: view.role,
             term: view.term,
@@ -89,12 +101,14 @@ impl Session {
             last_log: view.last_log,
             committed: view.committed,
             applied: view.applied,
-            not_ready: self.why_not_ready(running.consensus.me(), &view),
+            not_ready: self.why_not_ready(&running.consensus, &view),
+            warning: timing.advice().or_else(|| loses_packets.then(|| LARGE_PACKETS_LOST.to_owned())),
+            election_timeout: timing.lease(),
             ..founding
         }
     }
 
-    fn why_not_ready(&self, me: MemberId, view: &View) -> Option<String> {
+    fn why_not_ready(&self, consensus: &Consensus, view: &View) -> Option<String> {
         let health = &self.node().health;
         if let Some(why) = health.failure() {
             return Some(why);
@@ -108,7 +122,13 @@ impl Session {
         if health.is_draining() {
             return Some("stopping: the node finishes its requests and hands over the leadership".to_owned());
         }
-        match view.member(me) {
+        if consensus.is_disk_broken() {
+            return Some("this node's disk does not finish its writes".to_owned());
+        }
+        if let Some(progress) = consensus.receiving() {
+            return Some(format!("this node receives its data from the leader: {progress}"));
+        }
+        match view.member(consensus.me()) {
             Some(me) if me.voter => {}
             Some(me) if me.aim == Aim::Learn => {
                 return Some(format!(

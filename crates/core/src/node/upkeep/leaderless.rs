@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::node::consensus::Consensus;
 use crate::node::watch::limits::LEADERLESS_ELECTIONS;
@@ -17,14 +16,13 @@ impl Leaderless {
     /// Checks once per election timeout. A single check without a leader is not enough: opening a
     /// new stream costs a client more than a short wait.
     pub async fn look_for_leader(self: Arc<Self>, consensus: Consensus) {
-        let mut ticks = interval(consensus.options().election_timeout);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut missed = 0;
         loop {
-            ticks.tick().await;
             missed = if consensus.summary().leader.is_some() { 0 } else { missed + 1 };
             let leaderless = missed >= LEADERLESS_ELECTIONS;
             self.0.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);
+            let timing = consensus.timing();
+            tokio::time::sleep(timing.allow(timing.lease(), 1)).await;
         }
     }
 

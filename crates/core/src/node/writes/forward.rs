@@ -46,7 +46,7 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
     let deadline = Instant::now() + timeout;
     let superseded = async {
         next_term.await;
-        tokio::time::sleep(LAST_ANSWERS).await;
+        tokio::time::sleep(consensus.timing().allow(LAST_ANSWERS, 1)).await;
     };
     let answer = tokio::select! { biased;
         answer = ask(&peer, question) => answer,
@@ -80,12 +80,12 @@ enum Unanswered {
 }
 
 async fn ask(peer: &Peer, question: Question) -> std::result::Result<pb::ForwardReply, Unanswered> {
-    let client = peer.client(Lane::Forward).await.map_err(|_| Unanswered::NeverSent)?;
-    match peer.call(peer.ask(Lane::Forward, client, question)).await {
+    let connection = peer.connection(Lane::Forward).await.map_err(|_| Unanswered::NeverSent)?;
+    match peer.call(async { connection.ask(question).await }).await {
         Ok(Answer::Forward(reply)) => Ok(reply),
         Ok(_) => Err(Unanswered::Unknown("the reply belongs to another request".to_owned())),
         Err(status) => {
-            let why = peer.failed(Lane::Forward, &status).await;
+            let why = peer.failed(&connection, &status);
             // The leader refused the whole message before it read the writes.
             let never_sent = refusal_kind(&status).is_some() || was_never_sent(&status);
             Err(if never_sent { Unanswered::NeverSent } else { Unanswered::Unknown(why) })

@@ -44,8 +44,8 @@ const MAX_LINGER: Duration = Duration::from_millis(1);
 /// more writes a second.
 const LINGER_UPTO: usize = 100;
 /// The most batches that are being written at the same time, when answers take longer than
-/// [`MAX_GATHER`].
-const MAX_INFLIGHT_BATCHES: usize = 64;
+/// [`MAX_GATHER`]. They last for a round trip of 380 ms.
+const MAX_INFLIGHT_BATCHES: usize = 128;
 /// The most writes in the queue. Above this limit, and above that of their bytes, a client is told at
 /// once to come back later.
 const MAX_QUEUED_WRITES: usize = 16 * 1024;

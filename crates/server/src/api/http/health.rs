@@ -43,7 +43,9 @@ const NO_ROOM: &str = "writes that grow the data may be refused: the free disk s
 fn ready_reply(status: &Status, lacks_room: bool, json: bool) -> Response<Body> {
     let stopping = status.draining.then_some("this node is stopping");
     let reason = stopping.or(status.not_ready.as_deref());
-    readiness(reason.is_none(), reason.or(lacks_room.then_some(NO_ROOM)), json)
+    let notes = [reason.or(lacks_room.then_some(NO_ROOM)), status.warning.as_deref()];
+    let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    readiness(reason.is_none(), Some(notes.as_str()).filter(|notes| !notes.is_empty()), json)
 }
 
 fn readiness(ready: bool, reason: Option<&str>, json: bool) -> Response<Body> {

@@ -31,6 +31,21 @@ pub struct MemberReply<'a> {
     /// On the leader: the last entry that is known to be on this member's disk.
     match_index: Option<LogIndex>,
     version: Option<&'a str>,
+    /// The measured round trip from this node. `null` for this node, and for a member that does not answer.
+    round_trip_ms: Option<f64>,
+    /// Present while the member receives a snapshot, on the member itself and on the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot: Option<SnapshotReply>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct SnapshotReply {
+    bytes: u64,
+    /// An estimate. `null` at the beginning.
+    expected_bytes: Option<u64>,
+    bytes_per_second: u64,
+    seconds_left: Option<u64>,
 }
 
 impl<'a> From<&'a MemberStatus> for MemberReply<'a> {
@@ -44,6 +59,13 @@ impl<'a> From<&'a MemberStatus> for MemberReply<'a> {
             started: member.has_started,
             match_index: member.matched,
             version: member.version.as_deref(),
+            round_trip_ms: member.round_trip.map(|time| time.as_micros() as f64 / 1000.0),
+            snapshot: member.snapshot.map(|progress| SnapshotReply {
+                bytes: progress.bytes,
+                expected_bytes: progress.expected_bytes,
+                bytes_per_second: progress.bytes_per_second,
+                seconds_left: progress.seconds_left(),
+            }),
         }
     }
 }

@@ -14,7 +14,7 @@ use super::error::{ApiError, ApiResult};
 use super::reply;
 use super::scrape_etcd::EtcdFigures;
 use crate::node::session::ops::StoreStats;
-use crate::node::{Session, Status};
+use crate::node::{MemberStatus, Session, Status};
 use crate::types::Role;
 
 const OPENMETRICS: HeaderValue =
@@ -85,7 +85,35 @@ fn encode(status: &Status, stats: &StoreStats, encoder: &mut DescriptorEncoder<'
     plain("store_tail_bytes", "Bytes of applied rows not yet in the table", stats.tail_bytes)?;
     plain("store_disk_bytes", "Bytes of the table on disk", stats.disk_bytes)?;
     roles(status, encoder)?;
-    lags(status, encoder)
+    lags(status, encoder)?;
+    network(status, encoder)
+}
+
+/// The measured round trips, the timeout that follows from them, and the snapshots under way.
+fn network(status: &Status, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let (name, help) =
+        ("bellwether_election_timeout_seconds", "The silence after which a leader is given up");
+    let timeout = ConstGauge::new(status.election_timeout.as_secs_f64());
+    timeout.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+
+    let mut by_member = |name: &str, help: &str, value: fn(&MemberStatus) -> Option<f64>| {
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        status.members.iter().try_for_each(|member| {
+            let Some(value) = value(member) else { return Ok(()) };
+            ConstGauge::new(value).encode(metric.encode_family(&[("member", member.name.as_str())])?)
+        })
+    };
+    by_member("bellwether_round_trip_seconds", "The measured round trip to that member", |member| {
+        Some(member.round_trip?.as_secs_f64())
+    })?;
+    by_member(
+        "bellwether_snapshot_bytes",
+        "Bytes of the current snapshot that have reached that member",
+        |member| Some(member.snapshot?.bytes as f64),
+    )?;
+    by_member("bellwether_snapshot_expected_bytes", "The estimated size of that snapshot", |member| {
+        Some(member.snapshot?.expected_bytes? as f64)
+    })
 }
 
 type Labels<'a> = [(&'static str, &'a str)];
@@ -161,6 +189,7 @@ mod tests {
         for line in [
             "bellwether_is_leader 1",
             "bellwether_term 3",
+            "bellwether_round_trip_seconds{member=\"node-2\"} 0.04",
             "bellwether_role{role=\"leader\"} 1",
             "bellwether_role{role=\"follower\"} 0",
             "bellwether_follower_lag_entries{peer=\"node-2\"} 3",

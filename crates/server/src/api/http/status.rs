@@ -48,6 +48,8 @@ pub struct StatusReply<'a> {
     free_disk_bytes: Option<u64>,
     /// Whether writes can have an `Idempotency-Key`.
     idempotency_keys: bool,
+    /// The silence after which this node gives up its leader. Unless it is set, it includes the round trip.
+    election_timeout_ms: u64,
 }
 
 /// The resources that a node uses, and the disk space that it has left.
@@ -113,6 +115,7 @@ fn status_reply<'a>(
         disk_bytes: usage.disk_bytes,
         free_disk_bytes: usage.free_disk_bytes,
         idempotency_keys: false,
+        election_timeout_ms: status.election_timeout.as_millis() as u64,
     }
 }
 
@@ -134,6 +137,8 @@ pub mod tests {
             stays_learner: false,
             has_started: true,
             matched: Some(matched),
+            round_trip: (id != 1).then_some(Duration::from_millis(40)),
+            snapshot: None,
             version: None,
         };
         Status {
@@ -150,6 +155,8 @@ pub mod tests {
             applied: Some(19),
             revision: 12,
             not_ready: None,
+            warning: None,
+            election_timeout: Duration::from_millis(390),
             draining: false,
             in_alarm: false,
         }

@@ -1,5 +1,6 @@
 //! The driver of a node looks at the cluster, asks the policy, and acts.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,16 +10,14 @@ use tokio::time::Instant;
 use crate::env::random;
 use crate::metrics::Metrics;
 use crate::node::storage::log::Vote;
-use crate::types::{ElectionPolicy, MemberId, Term};
+use crate::types::{ElectionPolicy, LogIndex, MemberId, Term};
 
 use super::super::Consensus;
+use super::super::timing::Timing;
 use super::super::view::View;
 use super::election_time::election_time;
 use super::{Decision, ElectionView, Fitness, Voter, decide, ranked};
 
-/// The shortest time between the turns of two ranks. On a loaded machine, a pre-vote and a vote take as long,
-/// each with a sync.
-const MIN_STEP: Duration = Duration::from_millis(60);
 /// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
 /// until a node leads.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
@@ -28,23 +27,19 @@ const MAX_SPREAD: f64 = 0.5;
 /// A voter that has answered within this number of heartbeats is alive.
 const ALIVE_HEARTBEATS: u32 = 3;
 
-/// Builds the policy's view from the engine's.
-fn election_view(
-    view: &View,
-    me: MemberId,
-    lease: Duration,
-    heartbeat: Duration,
-    quiet_since: Instant,
-    last_leader: Option<MemberId>,
-) -> ElectionView {
+/// Builds the policy's view from the engine's, without the times that only the driver knows. A voter is caught
+/// up if it has the log up to `needed`.
+fn election_view(view: &View, me: MemberId, timing: Timing, needed: Option<LogIndex>) -> ElectionView {
     let leads = view.leader == Some(me);
+    let alive_for = timing.allow(timing.heartbeat * ALIVE_HEARTBEATS, 1);
     let voters = view.voters().map(|member| Voter {
         id: member.id,
         name: member.name.clone(),
         draining: member.draining,
+        unreachable: member.unreachable,
         caught_up: leads
-            && member.matched == view.last_log
-            && member.answered_ago.is_some_and(|ago| ago <= heartbeat * ALIVE_HEARTBEATS),
+            && member.matched >= needed
+            && member.answered_ago.is_some_and(|ago| ago <= alive_for),
     });
     ElectionView {
         me,
@@ -52,19 +47,22 @@ fn election_view(
         fitness: Fitness::Able,
         leads,
         leader_alive: view.leader.is_some(),
-        last_leader,
+        last_leader: None,
         leader_gone: view.gone_leader.is_some(),
-        quiet_for: quiet_since.elapsed(),
+        quiet_for: Duration::ZERO,
         fresh: view.term == 0,
-        lease,
-        step: MIN_STEP.max(heartbeat),
+        // The founding membership is entry 0, and each leader begins with an entry.
+        never_led: view.term == 0 || (view.last_log == Some(0) && !view.vote.committed),
+        lease: timing.lease(),
+        timeout: Duration::MAX,
+        step: timing.step(),
     }
 }
 
 /// The view of a leader that is about to hand over. It shows which voters could lead, but no turns.
 pub fn transfer_view(consensus: &Consensus) -> ElectionView {
-    let options = consensus.options();
-    election_view(&consensus.view(), options.me, options.lease(), options.heartbeat, Instant::now(), None)
+    let view = consensus.view();
+    election_view(&view, consensus.me(), consensus.timing(), view.last_log)
 }
 
 /// The driver's memory between two looks at the cluster.
@@ -78,8 +76,10 @@ struct Driver {
     last_leader: Option<MemberId>,
     /// The term of the last leader.
     led: Term,
-    /// The random part of an election's time. After it, two nodes must not campaign at the same moment.
+    /// The random part of each wait, from 0 to 1, so that two nodes do not campaign at the same moment.
     spread: f64,
+    /// The end of the log at each recent look.
+    log_ends: VecDeque<(Instant, Option<LogIndex>)>,
     /// The time at which the engine became the leader. `None` if it does not lead.
     leads_since: Option<Instant>,
     /// The time of this node's last campaign. There is at most one in each step.
@@ -94,7 +94,7 @@ struct Driver {
 
 /// Runs until the engine stops.
 pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Metrics>) {
-    let period = consensus.options().heartbeat / 2;
+    let period = consensus.timing().heartbeat / 2;
     let now = Instant::now();
     // This node does not know who led before its last vote. So that vote counts as the first after a leader.
     let vote_before = consensus.view().term.saturating_sub(1);
@@ -107,6 +107,7 @@ pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Me
         last_leader: None,
         led: vote_before,
         spread: 0.0,
+        log_ends: VecDeque::new(),
         leads_since: None,
         campaigned: None,
         gone_leader: None,
@@ -129,52 +130,82 @@ pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Me
 
 impl Driver {
     async fn look(&mut self) {
-        let view = self.consensus.view();
+        let (view, timing) = (self.consensus.view(), self.consensus.timing());
         self.remember(&view);
         if view.engine_leads {
             self.consensus.note_leading();
         }
-        let unanswered = self.unanswered_for(&view);
+        let unanswered = self.unanswered_for(&view, timing);
         self.consensus.silence_without_quorum(unanswered);
-        let options = self.consensus.options();
-        let me = options.me;
-        let wait = self.campaign_wait(&view);
-        self.consensus.wait_for_election(wait > options.lease() && self.quiet_since.elapsed() < wait);
-        let policy_view =
-            election_view(&view, me, wait, options.heartbeat, self.quiet_since, self.last_leader);
-        let policy_view = ElectionView { fitness: self.consensus.fitness(), ..policy_view };
+
+        let (lease, needed) = (self.campaign_wait(&view, timing), self.answerable(&view, timing));
+        let policy_view = ElectionView {
+            fitness: self.consensus.fitness(),
+            last_leader: self.last_leader,
+            quiet_for: self.quiet_since.elapsed(),
+            lease,
+            timeout: self.random_timeout(&view, timing, lease),
+            ..election_view(&view, self.consensus.me(), timing, needed)
+        };
         match decide(self.policy, &policy_view) {
             Decision::Wait => self.narrate_waiting(&policy_view),
-            Decision::Campaign => self.campaign(policy_view.step).await,
+            Decision::Campaign => self.campaign(&view, policy_view.step).await,
             Decision::TransferTo(to) => self.transfer(&view, to).await,
         }
     }
 
     /// The wait after the last change of the vote: the lease, or the time that the current election may take.
-    fn campaign_wait(&self, view: &View) -> Duration {
-        let lease = self.consensus.options().lease();
+    fn campaign_wait(&self, view: &View, timing: Timing) -> Duration {
+        let lease = timing.lease();
         if view.vote.committed {
             return lease;
         }
-        let time = election_time(lease, self.consensus.vote_time(), view.term, self.led);
-        if time > lease { time.mul_f64(1.0 + self.spread) } else { lease }
+        let time = election_time(timing, self.consensus.vote_time(), view.term, self.led);
+        if time > lease { time.mul_f64(1.0 + self.spread * MAX_SPREAD) } else { lease }
     }
 
-    /// The time since a quorum last answered this leader.
-    fn unanswered_for(&mut self, view: &View) -> Duration {
+    /// See [`ElectionView::timeout`]. `wait` is the result of [`Driver::campaign_wait`].
+    fn random_timeout(&self, view: &View, timing: Timing, wait: Duration) -> Duration {
+        if view.alone && self.campaigned.is_none() {
+            return Duration::ZERO;
+        }
+        // The lease protects a leader, so there is none after a start or during a quick election.
+        let has_leader = view.vote.committed && self.last_leader.is_some();
+        let protected = if has_leader || wait > timing.lease() { wait } else { Duration::ZERO };
+        // A campaign that has failed starts the random wait again.
+        let campaigned = self.campaigned.and_then(|at| at.checked_duration_since(self.quiet_since));
+        let began = campaigned.map_or(protected, |campaigned| campaigned.max(protected));
+        let range = timing.election_timeout.saturating_sub(timing.shortest_wait());
+        let answers = if has_leader && campaigned.is_none() { 0 } else { 2 };
+        timing.allow(began + timing.shortest_wait() + range.mul_f64(self.spread), answers)
+    }
+
+    /// The last entry for which a follower's answer can have arrived. Under load, a distant follower always
+    /// lacks the newest entries, although they are on their way.
+    fn answerable(&mut self, view: &View, timing: Timing) -> Option<LogIndex> {
+        let now = Instant::now();
+        self.log_ends.push_back((now, view.last_log));
+        while self.log_ends.pop_front_if(|(at, _)| now - *at > timing.round_trip * 2).is_some() {}
+        self.log_ends.front().and_then(|(_, last)| *last)
+    }
+
+    /// The time since a quorum last answered this leader, or since the first answers were due.
+    fn unanswered_for(&mut self, view: &View, timing: Timing) -> Duration {
         if !view.engine_leads || view.alone {
             self.leads_since = None;
             return Duration::ZERO;
         }
         let led_for = self.leads_since.get_or_insert_with(Instant::now).elapsed();
-        view.quorum_acked_ago.map_or(led_for, |ago| ago.min(led_for))
+        let first_answers = timing.allow(self.consensus.vote_time(), 2);
+        let overdue = led_for.saturating_sub(first_answers);
+        view.quorum_acked_ago.map_or(overdue, |ago| ago.min(led_for))
     }
 
     fn remember(&mut self, view: &View) {
         if self.vote != Some(view.vote) {
             self.vote = Some(view.vote);
             self.quiet_since = Instant::now();
-            self.spread = random::rng().random_range(0.0..MAX_SPREAD);
+            self.spread = random::rng().random();
             if view.vote.committed {
                 self.led = view.vote.term;
             }
@@ -189,6 +220,7 @@ impl Driver {
             }
             self.last_leader = Some(leader);
             self.waiting_for = None;
+            self.consensus.inner.tie_break.reset();
             // Each message of a leader restarts the wait, and while this node leads, every look does.
             let quiet_for = if view.engine_leads { Duration::ZERO } else { view.silent_for };
             self.quiet_since = Instant::now() - quiet_for.min(self.quiet_since.elapsed());
@@ -199,11 +231,14 @@ impl Driver {
         }
     }
 
-    async fn campaign(&mut self, step: Duration) {
-        if self.campaigned.is_some_and(|at| at.elapsed() < step) {
+    async fn campaign(&mut self, view: &View, step: Duration) {
+        // A voter whose removal is not committed yet may be the only one that can win.
+        let votes = view.member(self.consensus.me()).is_some_and(|me| me.voter) || !view.membership_committed;
+        if !votes || view.engine_leads || self.campaigned.is_some_and(|at| at.elapsed() < step) {
             return;
         }
         self.campaigned = Some(Instant::now());
+        self.spread = random::rng().random();
         self.metrics.elections_started.inc();
         self.consensus.campaign().await;
     }
@@ -216,6 +251,7 @@ impl Driver {
         let why = match self.consensus.fitness() {
             Fitness::DiskLow => "whose disk has more room",
             Fitness::DiskStalled => "whose disk answers",
+            Fitness::LosesLargePackets => "whose large packets arrive",
             _ => "which ranks higher",
         };
         self.consensus.narrate(&format!("Handing over to {name}, {why}"));

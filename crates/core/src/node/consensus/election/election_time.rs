@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use crate::types::Term;
 
+use super::super::timing::Timing;
+
 /// Enough for syncs of several seconds.
 const MAX_TIME: Duration = Duration::from_secs(10);
 
@@ -26,8 +28,10 @@ const VOTES: u32 = 3;
 
 /// The time that the election in `term` may take, if the last leader led in `led` and this node's disk took
 /// `vote_time` for its last vote.
-pub fn election_time(lease: Duration, vote_time: Duration, term: Term, led: Term) -> Duration {
-    let least = lease.max(vote_time * VOTES);
+pub fn election_time(timing: Timing, vote_time: Duration, term: Term, led: Term) -> Duration {
+    let lease = timing.lease();
+    // The votes take one round trip, and the winner's first message half of another.
+    let least = lease.max(timing.allow(vote_time * VOTES, 2));
     let failed = term.saturating_sub(led).saturating_sub(1);
     let doubled = u32::try_from(failed).ok().and_then(|failed| 1u32.checked_shl(failed));
     doubled.and_then(|times| least.checked_mul(times)).map_or(MAX_TIME, |time| time.min(MAX_TIME)).max(lease)
@@ -36,15 +40,18 @@ pub fn election_time(lease: Duration, vote_time: Duration, term: Term, led: Term
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::consensus::timing::tests::DEFAULTS;
 
     #[test]
     fn each_failed_election_doubles_the_time_of_the_next_one() {
         let ms = Duration::from_millis;
+        let long = Timing { election_timeout: ms(15_000), ..DEFAULTS };
         let times =
-            [8, 9, 10, 11, 12, 13, 14, 15, 80, u64::MAX].map(|term| election_time(ms(350), ms(1), term, 8));
+            [8, 9, 10, 11, 12, 13, 14, 15, 80, u64::MAX].map(|term| election_time(DEFAULTS, ms(1), term, 8));
         let expected = [350, 350, 700, 1400, 2800, 5600, 10_000, 10_000, 10_000, 10_000].map(ms);
         assert_eq!(times, expected);
-        assert_eq!(election_time(ms(15_000), ms(1), 9, 8), ms(15_000), "a longer lease counts as it is");
-        assert_eq!(election_time(ms(350), ms(500), 9, 8), ms(1500), "a slow disk");
+        assert_eq!(election_time(long, ms(1), 9, 8), ms(15_000), "a longer lease counts as it is");
+        assert_eq!(election_time(DEFAULTS, ms(500), 9, 8), ms(1500), "a slow disk");
+        assert_eq!(election_time(DEFAULTS.at(Some(ms(300))), ms(500), 9, 8), ms(2100), "and a long way");
     }
 }

@@ -4,10 +4,12 @@
 //! ask for votes, and whether a leader should hand over. A leader is lost when its lease has run out, or when
 //! its process has ended (`detector`).
 //!
-//! - `raft`: the engine campaigns after random timeouts. This module adds the campaigns that need no timeout:
-//!   the node with the lowest name begins the first election of a new cluster, and turns by rank follow the
-//!   end of the leader's process.
+//! - `raft`: a node campaigns after a random timeout. Only the end of the leader's process needs none, and is
+//!   followed by turns by rank.
 //! - `lowest-id`, `highest-id`: turns by rank (`ranked`).
+//!
+//! The first election of a new cluster belongs to the first rank: the highest name under `highest-id`, and
+//! otherwise the lowest.
 
 mod driver;
 mod election_time;
@@ -41,7 +43,11 @@ pub struct ElectionView {
     pub quiet_for: Duration,
     /// True if the cluster is new and has had no vote yet.
     pub fresh: bool,
+    /// True if the cluster is new and has had no leader yet, as far as this node knows.
+    pub never_led: bool,
     pub lease: Duration,
+    /// The time of `quiet_for` at which this node campaigns under `raft`. The driver draws it at random.
+    pub timeout: Duration,
     /// The time between the turns of two ranks. It is longer than a pre-vote.
     pub step: Duration,
 }
@@ -54,6 +60,8 @@ pub enum Fitness {
     DiskLow,
     /// Its disk leaves a write unfinished, and another node's does not. As the leader it would answer no writes.
     DiskStalled,
+    /// Its large packets do not reach a majority. As the leader it would commit no large entry.
+    LosesLargePackets,
     /// Its state differs from the other nodes' state.
     StateDiffers,
 }
@@ -64,6 +72,8 @@ pub struct Voter {
     pub name: MemberName,
     /// True if it declines the leadership.
     pub draining: bool,
+    /// True if the last message to it failed.
+    pub unreachable: bool,
     /// On the leader: true if it answers and has the whole log.
     pub caught_up: bool,
 }
@@ -84,8 +94,10 @@ pub fn decide(policy: ElectionPolicy, view: &ElectionView) -> Decision {
             successor(policy, view).map_or(Decision::Wait, Decision::TransferTo)
         }
         _ if view.fitness != Fitness::Able => last_resort(view, DISK_LEASES),
+        _ if let Some(decision) = first_election(policy, view) => decision,
         ElectionPolicy::Raft if view.leader_gone => ranked::decide(view, ranked::Order::LowestFirst),
-        ElectionPolicy::Raft => first_campaign(view),
+        ElectionPolicy::Raft if !view.leader_alive && view.quiet_for >= view.timeout => Decision::Campaign,
+        ElectionPolicy::Raft => Decision::Wait,
         ElectionPolicy::LowestId => ranked::decide(view, ranked::Order::LowestFirst),
         ElectionPolicy::HighestId => ranked::decide(view, ranked::Order::HighestFirst),
     }
@@ -97,6 +109,9 @@ const STATE_DIFFERS_LEASES: u32 = 20;
 /// The silence, in leases, after which a node asks for votes whose disk is nearly full or does not answer. It
 /// gives the other nodes enough time for an election.
 const DISK_LEASES: u32 = 4;
+/// The time for which the other nodes leave the first election to the first rank. That node needs a moment on
+/// an idle machine, but seconds on a busy one.
+const FIRST_ELECTION: Duration = Duration::from_secs(10);
 
 fn last_resort(view: &ElectionView, leases: u32) -> Decision {
     match !view.leader_alive && view.quiet_for > view.lease * leases {
@@ -116,12 +131,20 @@ pub fn successor(policy: ElectionPolicy, view: &ElectionView) -> Option<MemberId
     .map(|voter| voter.id)
 }
 
-/// In a new cluster, the node with the lowest name campaigns at once, without a timeout.
-fn first_campaign(view: &ElectionView) -> Decision {
-    let lowest = view.voters.iter().min_by(|a, b| a.name.cmp(&b.name));
-    match view.fresh && !view.leader_alive && lowest.is_some_and(|voter| voter.id == view.me) {
-        true => Decision::Campaign,
-        false => Decision::Wait,
+/// In a new cluster, the first rank campaigns at once. The other nodes wait for it as long as they reach it, so
+/// the first leader does not depend on which process is faster. `None` leaves the decision to the policy.
+fn first_election(policy: ElectionPolicy, view: &ElectionView) -> Option<Decision> {
+    if !view.never_led || view.leader_alive {
+        return None;
+    }
+    let order = match policy {
+        ElectionPolicy::HighestId => ranked::Order::HighestFirst,
+        ElectionPolicy::Raft | ElectionPolicy::LowestId => ranked::Order::LowestFirst,
+    };
+    let first = *ranked::ranking(view, order).first()?;
+    match first.id == view.me {
+        true => view.fresh.then_some(Decision::Campaign),
+        false => (!first.unreachable && view.quiet_for < FIRST_ELECTION).then_some(Decision::Wait),
     }
 }
 
@@ -138,6 +161,7 @@ pub(crate) mod tests {
             id: MemberId(id),
             name: MemberName::parse(&format!("node-{id}")).expect("name"),
             draining: false,
+            unreachable: false,
             caught_up: false,
         };
         ElectionView {
@@ -150,17 +174,45 @@ pub(crate) mod tests {
             leader_gone: false,
             quiet_for: Duration::ZERO,
             fresh: false,
+            never_led: false,
             lease: LEASE,
+            timeout: LEASE * 2,
             step: STEP,
         }
     }
 
     #[test]
-    fn a_new_cluster_is_led_by_its_lowest_name() {
-        let fresh = |me| ElectionView { fresh: true, ..view(me) };
-        assert_eq!(decide(ElectionPolicy::Raft, &fresh(1)), Decision::Campaign);
-        assert_eq!(decide(ElectionPolicy::Raft, &fresh(2)), Decision::Wait);
-        assert_eq!(decide(ElectionPolicy::Raft, &view(1)), Decision::Wait);
+    fn a_new_cluster_waits_for_its_first_rank_unless_that_is_unreachable_or_takes_too_long() {
+        use ElectionPolicy::{HighestId, LowestId, Raft};
+        for (policy, first) in [(Raft, 1), (LowestId, 1), (HighestId, 3)] {
+            let new = |me| ElectionView { fresh: true, never_led: true, ..view(me) };
+            assert_eq!(decide(policy, &new(first)), Decision::Campaign, "{policy:?}");
+
+            let campaigns = |view: &ElectionView, from: Duration| {
+                let at = |step| ElectionView { quiet_for: from + STEP * step, ..view.clone() };
+                (0..30).any(|step| decide(policy, &at(step)) == Decision::Campaign)
+            };
+            // The second view is that of a node that has voted for the first rank.
+            for mut other in [new(2), ElectionView { fresh: false, ..new(2) }] {
+                assert!(
+                    !campaigns(&other, Duration::ZERO) && campaigns(&other, FIRST_ELECTION),
+                    "{policy:?}"
+                );
+                other.voters[first as usize - 1].unreachable = true;
+                assert!(campaigns(&other, Duration::ZERO), "{policy:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn under_raft_a_node_campaigns_after_its_timeout() {
+        let due = ElectionView { quiet_for: LEASE * 2, ..view(3) };
+        assert_eq!(decide(ElectionPolicy::Raft, &due), Decision::Campaign);
+        assert_eq!(
+            decide(ElectionPolicy::Raft, &ElectionView { quiet_for: LEASE, ..view(3) }),
+            Decision::Wait
+        );
+        assert_eq!(decide(ElectionPolicy::Raft, &ElectionView { leader_alive: true, ..due }), Decision::Wait);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The frequent questions to a peer: heartbeats, read indexes and forwarded writes. They share one stream per
+//! The frequent questions to a peer: heartbeats, pings, read indexes and forwarded writes. They share one stream per
 //! connection, because a call for each would cost several times as much. An answer names its question, so
 //! answers may come in any order.
 
@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::proto::peer as pb;
 
-use super::pool::Client;
+use super::connection::Client;
 
 pub use pb::answer::Answer;
 pub use pb::question::Question;
@@ -21,6 +21,11 @@ pub use pb::question::Question;
 /// Limit of questions to one peer that wait for answers, and of questions that a node answers at the same
 /// time. Each question has a deadline, so only a peer that hangs has so many.
 pub const MAX_QUESTIONS: usize = 1024;
+
+/// Whether the peer has answered that it cannot handle a question. The connection is then sound.
+pub fn is_about_one_question(status: &Status) -> bool {
+    status.code() == tonic::Code::Aborted
+}
 
 /// One stream of questions. When it is dropped, all waiting questions fail.
 pub struct Questions {
@@ -97,7 +102,7 @@ impl Waiting {
 
     fn answer(&mut self, answer: pb::Answer) {
         let outcome = match answer.answer {
-            Some(Answer::Failed(why)) => Err(Status::unavailable(why)),
+            Some(Answer::Failed(why)) => Err(Status::aborted(why)),
             Some(answer) => Ok(answer),
             None => Err(Status::internal("the reply is unknown to this version")),
         };
@@ -165,7 +170,7 @@ mod tests {
         assert_eq!(heard(&mut to_first), None);
         assert_eq!(heard(&mut to_second), Some(Ok(read_index(0, 2).answer.expect("set"))));
         waiting.answer(pb::Answer { id: first, answer: Some(Answer::Failed("no".to_owned())) });
-        assert_eq!(heard(&mut to_first), Some(Err(tonic::Code::Unavailable)));
+        assert_eq!(heard(&mut to_first), Some(Err(tonic::Code::Aborted)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::types::LogId;
 
 /// A disk that completes no write for this time, although it has some, is broken. The leader must learn that
 /// this node cannot write.
-const BROKEN_AFTER: Duration = Duration::from_secs(3);
+pub const BROKEN_AFTER: Duration = Duration::from_secs(3);
 
 /// The last progress of the log's disk, as far as heartbeats have seen it.
 pub struct DiskProgress {

@@ -164,12 +164,19 @@ impl Way {
         duplicates
     }
 
+    /// Returns when a single message has arrived, or `None` at once if it is lost.
+    pub async fn deliver(&self, lane: Lane) -> Option<()> {
+        let takes = self.fate(lane)?;
+        if !takes.is_zero() {
+            tokio::time::sleep(takes).await;
+        }
+        Some(())
+    }
+
     /// Returns when a single message has arrived. Never returns if the message is lost.
     pub async fn carry(&self, lane: Lane) {
-        match self.fate(lane) {
-            None => std::future::pending().await,
-            Some(Duration::ZERO) => {}
-            Some(takes) => tokio::time::sleep(takes).await,
+        if self.deliver(lane).await.is_none() {
+            std::future::pending().await
         }
     }
 }

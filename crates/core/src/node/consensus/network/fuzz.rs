@@ -25,7 +25,7 @@ fn decode(bytes: &[u8]) {
     {
         assert_eq!(Some(vote_to_pb(&request.vote)), message.vote);
     }
-    if let Ok(pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)) }) =
+    if let Ok(pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)), .. }) =
         pb::SnapshotPart::decode(bytes)
     {
         let _ = decode_membership(&header.membership.unwrap_or_default());
@@ -86,7 +86,7 @@ fn valid_messages() -> Vec<Vec<u8>> {
         membership_at: at(3),
         membership: Some(membership.clone()),
     };
-    let part = pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(snapshot)) };
+    let part = pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(snapshot)), expected_bytes: 0 };
     let request = pb::VoteRequest { header, vote, last: at(9), leadership_transfer: true };
     vec![append.encode_to_vec(), part.encode_to_vec(), request.encode_to_vec(), membership.encode_to_vec()]
 }

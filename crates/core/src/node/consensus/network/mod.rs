@@ -1,9 +1,11 @@
 //! Raft's messages between nodes, over gRPC on the shared port.
 //!
-//! - `client` sends the engine's messages: `ask` the short and frequent ones, `snapshot` the long transfers.
-//!   `revocable` takes messages back from a connection that the engine no longer uses.
+//! - `client` sends the engine's messages: `heartbeat` its heartbeats, `replicate` its entries, and `snapshot`
+//!   the long transfers, with `pacing` and `progress`. `ask` carries the short and frequent ones. `revocable`
+//!   takes messages back from a connection that the engine no longer uses.
 //! - `server` receives messages for the engine.
-//! - `pool` keeps the connections, `addresses` the new addresses of members that have moved.
+//! - `pool` has each member's `connection`s, which `keep_alive` keeps open. `addresses` has the new addresses of
+//!   members that have moved.
 //! - `faults` disturbs both directions on demand.
 //!
 //! Each unary message, and the first one of each stream, has a header: the cluster, the sender and its run,
@@ -12,11 +14,17 @@
 pub mod addresses;
 pub mod ask;
 pub mod client;
+pub mod connection;
 pub(super) mod disk_progress;
 pub mod faults;
 #[cfg(test)]
 mod fuzz;
+pub(super) mod heartbeat;
+mod keep_alive;
+mod pacing;
 pub mod pool;
+pub mod progress;
+mod replicate;
 mod revocable;
 pub mod sent;
 pub mod server;
@@ -26,7 +34,7 @@ use std::io;
 
 use tonic::{Code, Status};
 
-use self::pool::root_cause;
+use self::connection::root_cause;
 
 /// Limit of a message to a peer. Messages have at most 1 MiB of entries, but a single entry may have a value
 /// of the largest size.
@@ -91,7 +99,7 @@ pub fn was_never_sent(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::pool::Client;
+    use super::connection::Client;
     use super::*;
     use crate::proto::peer::HelloRequest;
 

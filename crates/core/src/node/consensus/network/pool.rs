@@ -1,59 +1,57 @@
-//! The connections to the other members. Each member has one connection for entries and snapshots, one for
-//! forwarded writes, and one for messages that must not wait behind these. A connection is made when it is
-//! needed, and dropped when it fails.
+//! The other members, and the connections to them. Each member has one connection for entries, one for
+//! forwarded writes, and one for messages that must not wait behind these.
+//!
+//! A connection is made by a task of its own, so a request that gives up does not cancel it. `keep_alive`
+//! replaces connections that have failed.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
-use tonic::transport::{Channel, Endpoint};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+use tonic::Status;
 
 use crate::env::Net;
 use crate::env::random::rng;
+use crate::metrics::Metrics;
 use crate::metrics::etcd::PeerMetrics;
-use crate::metrics::{Counted, Metrics, Traffic};
 use crate::proto::peer::Header;
-use crate::proto::peer::peer_client::PeerClient;
-use crate::types::{LogId, MemberId, Term};
+use crate::types::{LogId, LogIndex, MemberId, Term};
 
 use super::super::check_quorum::Restrictions;
 use super::super::events::Events;
+use super::super::timing::{Distances, Timing};
 use super::super::types::Member;
 use super::addresses::Addresses;
-use super::ask::{Answer, Question, Questions};
+use super::ask::{MAX_QUESTIONS, is_about_one_question};
+use super::connection::{Connection, authority};
 use super::faults::{Faults, Link};
+use super::progress::ProgressSlot;
 use super::sent::Sent;
-use super::{MAX_MESSAGE_BYTES, RefusalKind, refusal_kind};
+use super::{RefusalKind, refusal_kind};
 
-/// The time that a TCP connect and the HTTP/2 preface may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause after a failed connect, plus up to the same time again at random. It is long enough to save
 /// processor time while a peer is down, and short enough to reach a returning peer soon.
 const REDIAL_PAUSE: Duration = Duration::from_millis(30);
-/// The interval of pings on a quiet connection. They detect a connection whose packets are lost.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The time for which a replaced connection stays open. It is longer than any answer takes.
 const OLD_CONNECTION_LIFE: Duration = Duration::from_secs(10);
-/// The time for which a connection remembers a cancelled call, in order to ignore its late answer. h2
-/// measures it by the system's clock, which a simulation does not control, so it is too long to matter.
-const RESET_MEMORY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The HTTP/2 windows. A full message of entries fits without waiting for an update.
-const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Limit of open confirmations for reads. A near quorum completes rounds faster than a distant member answers
+/// them, and that member must still have room for heartbeats.
+const MAX_CONFIRMATIONS: usize = MAX_QUESTIONS / 2;
 
-pub type Client = PeerClient<Channel>;
+/// A connection that is being made, or the result.
+type Dial = Shared<BoxFuture<'static, Result<Arc<Connection>, String>>>;
 
 /// One of the connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Log entries and snapshots.
+    /// Log entries.
     Bulk,
     /// Heartbeats, votes, read indexes, transfers.
     Control,
@@ -61,49 +59,7 @@ pub enum Lane {
     Forward,
 }
 
-const LANES: [Lane; 3] = [Lane::Bulk, Lane::Control, Lane::Forward];
-
-/// The host and port of `http://host:port`. Whether members speak TLS does not depend on the scheme,
-/// which is for clients.
-pub fn authority(url: &str) -> &str {
-    url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/')
-}
-
-/// Connects once, without a pool, to a peer whose member id is not known yet.
-pub async fn dial(net: &Arc<dyn Net>, url: &str) -> Result<Client, tonic::transport::Error> {
-    dial_counted(net, url, Traffic::default()).await
-}
-
-/// Boxed for the same reason as [`Node::run`](crate::node::Node::run).
-fn dial_counted<'a>(
-    net: &'a Arc<dyn Net>,
-    url: &'a str,
-    traffic: Traffic,
-) -> BoxFuture<'a, Result<Client, tonic::transport::Error>> {
-    Box::pin(async move {
-        let authority = Arc::<str>::from(authority(url));
-        let endpoint = Endpoint::from_shared(format!("http://{authority}"))?
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .http2_reset_stream_duration(RESET_MEMORY)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let net = net.clone();
-        let connector = tower::service_fn(move |_: http::Uri| {
-            let (net, authority, traffic) = (net.clone(), authority.clone(), traffic.clone());
-            async move {
-                let connecting = tokio::time::timeout(CONNECT_TIMEOUT, net.connect_as_member(&authority));
-                let stream = connecting.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-                Ok::<_, io::Error>(hyper_util::rt::TokioIo::new(Counted { stream, traffic }))
-            }
-        });
-        let channel = endpoint.connect_with_connector(connector).await?;
-        Ok(PeerClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES))
-    })
-}
+pub(super) const LANES: [Lane; 3] = [Lane::Bulk, Lane::Control, Lane::Forward];
 
 /// Another member.
 pub struct Peer {
@@ -114,9 +70,16 @@ pub struct Peer {
     net: Arc<dyn Net>,
     header: Header,
     /// The connections, each with the address to which it was made.
-    lanes: [tokio::sync::Mutex<Option<(String, Client)>>; LANES.len()],
-    /// The stream of questions on each lane, if there is one.
-    questions: [Mutex<Option<Questions>>; LANES.len()],
+    lanes: [Mutex<Option<(String, Dial)>>; LANES.len()],
+    distances: Arc<Distances>,
+    confirmations: Semaphore,
+    /// The time of the peer's last answer that accepted this node as the leader of this term.
+    followed: Mutex<Option<(Term, Instant)>>,
+    /// The end of the peer's log when it voted for this node in this term, if this node's log has that entry.
+    voted_with: Mutex<Option<(Term, LogId)>>,
+    /// The last entry of the latest snapshot that this node has begun to send as the leader of this term.
+    sent_snapshot: Mutex<Option<(Term, LogIndex)>>,
+    snapshot_progress: ProgressSlot,
     /// The highest entry that the peer has acknowledged to this node as the leader of this term.
     acknowledged: Mutex<(Term, Option<LogId>)>,
     /// True if the peer declines the leadership.
@@ -192,16 +155,38 @@ impl Peer {
         answer
     }
 
-    /// Like [`Peer::call`], for a message that may arrive twice.
-    pub async fn call_idempotent<T, F>(&self, call: impl Fn() -> F) -> T
+    /// Makes one call on the control lane. The message may arrive twice. `limit` applies to the wait for a
+    /// connection, and again to the call.
+    pub async fn request<T, F>(&self, limit: Duration, call: impl Fn(&Connection) -> F) -> Result<T, String>
     where
-        F: Future<Output = T> + Send + 'static,
+        F: Future<Output = Result<T, Status>> + Send + 'static,
         T: Send + 'static,
     {
+        let late = || {
+            self.note_silence();
+            format!("no answer from {} within {limit:.1?}", self.url())
+        };
+        let control =
+            tokio::time::timeout(limit, self.connection(Lane::Control)).await.map_err(|_| late())??;
         if self.link.as_ref().is_some_and(|link| link.send.duplicates()) {
-            tokio::spawn(call());
+            tokio::spawn(call(&control));
         }
-        self.call(call()).await
+
+        let received_bytes = control.received_bytes();
+        match tokio::time::timeout(limit, self.call(async { call(&control).await })).await {
+            Ok(Ok(answer)) => {
+                self.note_answer();
+                Ok(answer)
+            }
+            Ok(Err(status)) => Err(self.failed(&control, &status)),
+            Err(_) => {
+                // After an outage, a new connection works sooner than TCP retransmits on the old one.
+                if control.is_admitted() && control.received_bytes() == received_bytes {
+                    control.close();
+                }
+                Err(late())
+            }
+        }
     }
 
     pub fn header(&self) -> Header {
@@ -213,24 +198,64 @@ impl Peer {
         self.addresses.find(self.id, &self.url.lock())
     }
 
-    /// The lane's client. Connects first if necessary.
-    pub async fn client(&self, lane: Lane) -> Result<Client, String> {
-        let mut slot = self.lanes[lane as usize].lock().await;
+    /// The deadlines for this peer.
+    pub fn timing(&self) -> Timing {
+        self.distances.timing_of(self.id)
+    }
+
+    /// Notes the time that a ping took, or that the peer does not answer pings.
+    pub(super) fn note_round_trip(&self, sample: Option<Duration>) {
+        self.distances.note(self.id, sample);
+    }
+
+    /// The lane's connection. If there is none, a task makes it, and continues if the caller gives up.
+    pub async fn connection(&self, lane: Lane) -> Result<Arc<Connection>, String> {
         let url = self.url();
-        if let Some((dialled, client)) = &*slot
-            && *dialled == url
-        {
-            return Ok(client.clone());
-        }
-        match dial_counted(&self.net, &url, self.metrics.traffic.clone()).await {
-            Ok(client) => Ok(slot.insert((url, client)).1.clone()),
-            Err(error) => {
-                self.silent.store(true, Ordering::Relaxed);
+        let dial = {
+            let mut slot = self.lanes[lane as usize].lock();
+            let has_failed = |dial: &Dial| {
+                dial.peek().is_some_and(|dialled| !dialled.as_ref().is_ok_and(|open| !open.is_closed()))
+            };
+            slot.take_if(|(dialled, dial)| *dialled != url || has_failed(dial));
+            slot.get_or_insert_with(|| (url.clone(), self.start_dial(url))).1.clone()
+        };
+        dial.await.inspect_err(|_| {
+            if lane == Lane::Control {
+                self.note_silence();
+            }
+        })
+    }
+
+    fn start_dial(&self, url: String) -> Dial {
+        let opening = self.open(url);
+        let dial = async move {
+            let opened = opening.await;
+            if opened.is_err() {
                 let jitter = rand::RngExt::random_range(&mut rng(), 0..REDIAL_PAUSE.as_millis() as u64);
                 tokio::time::sleep(REDIAL_PAUSE + Duration::from_millis(jitter)).await;
-                Err(format!("cannot reach {url}: {}", root_cause(&error)))
             }
+            opened.map(Arc::new)
+        };
+        let dial = dial.boxed().shared();
+        tokio::spawn(dial.clone());
+        dial
+    }
+
+    /// Makes a connection that belongs to no lane.
+    pub(super) fn open(&self, url: String) -> impl Future<Output = Result<Connection, String>> + use<> {
+        let (net, header, timing) = (self.net.clone(), self.header(), self.timing());
+        let traffic = self.metrics.traffic.clone();
+        async move { Connection::open(net, &url, header, timing, traffic).await }
+    }
+
+    /// Returns when the peer has accepted a ping on this connection. Large messages wait for that, because they
+    /// would occupy a thin link before the peer can refuse them. A node that has lost its disk refuses
+    /// everything that is meant for its former self, exactly while it needs the link for its snapshot.
+    pub(super) async fn admission(&self, connection: &Connection) -> Result<(), String> {
+        if !connection.is_admitted() {
+            connection.ping(0, self.timing()).await.map_err(|status| self.failed(connection, &status))?;
         }
+        Ok(())
     }
 
     /// Whether the system at the peer's address refuses connections, because no process listens there.
@@ -240,63 +265,43 @@ impl Peer {
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Asks one question in the lane's stream. If the lane has no stream, `client` opens one.
-    pub async fn ask(&self, lane: Lane, client: Client, question: Question) -> Result<Answer, tonic::Status> {
-        let answer = {
-            let mut questions = self.questions[lane as usize].lock();
-            questions.take_if(|questions| questions.has_ended());
-            questions.get_or_insert_with(|| Questions::start(client, self.header())).ask(question)
-        };
-        answer.await
-    }
-
-    /// Drops the lane's connection. The next use connects again.
-    pub async fn hang_up(&self, lane: Lane) {
-        self.silent.store(true, Ordering::Relaxed);
-        self.metrics.active.set(0);
-        *self.questions[lane as usize].lock() = None;
-        *self.lanes[lane as usize].lock().await = None;
-    }
-
     /// Uses new connections from now on. The old ones stay open until their calls are finished.
-    async fn renew(&self) {
+    fn renew(&self) {
         self.renewals.fetch_add(1, Ordering::Relaxed);
-        for lane in LANES {
-            let questions = self.questions[lane as usize].lock().take();
-            let client = self.lanes[lane as usize].lock().await.take();
-            tokio::spawn(async move {
-                tokio::time::sleep(OLD_CONNECTION_LIFE).await;
-                drop((questions, client));
-            });
-        }
+        let old = LANES.map(|lane| self.lanes[lane as usize].lock().take());
+        tokio::spawn(async move {
+            tokio::time::sleep(OLD_CONNECTION_LIFE).await;
+            drop(old);
+        });
     }
 
     pub fn renewals(&self) -> u64 {
         self.renewals.load(Ordering::Relaxed)
     }
 
-    /// Handles a failed call, and returns the reason. A refusal is reported and keeps the connection, and any
-    /// other error drops it. If another node than this peer has refused the message, all lanes are dropped.
-    /// That node would keep these connections open even after the address leads to the peer again.
-    pub async fn failed(&self, lane: Lane, status: &tonic::Status) -> String {
+    /// Handles a failed call, and returns the reason. A refusal is reported and keeps the connection, unless it
+    /// comes from another node than this peer. That node would keep the connection open even after the address
+    /// leads to the peer again.
+    pub fn failed(&self, connection: &Connection, status: &Status) -> String {
         self.metrics.failures.inc();
-        match refusal_kind(status) {
-            Some(kind) => {
-                if kind == RefusalKind::WrongAddress {
-                    for lane in LANES {
-                        self.hang_up(lane).await;
-                    }
-                }
-                let why = status.message().to_owned();
-                // While the node stops, the receiver may be gone.
-                let _ = self.refusals.send(PeerRefusal { peer: self.id, kind, why: why.clone() });
-                why
-            }
-            None => {
-                self.hang_up(lane).await;
-                format!("{}: {}", self.url(), status.message())
+        let refusal = refusal_kind(status);
+        if refusal.is_none_or(|kind| kind == RefusalKind::WrongAddress) {
+            self.note_silence();
+            if !is_about_one_question(status) {
+                connection.close();
             }
         }
+        let Some(kind) = refusal else { return format!("{}: {}", self.url(), status.message()) };
+        let why = status.message().to_owned();
+        // While the node stops, the receiver may be gone.
+        let _ = self.refusals.send(PeerRefusal { peer: self.id, kind, why: why.clone() });
+        why
+    }
+
+    /// Notes that the peer has not answered.
+    pub(super) fn note_silence(&self) {
+        self.silent.store(true, Ordering::Relaxed);
+        self.metrics.active.set(0);
     }
 
     /// Notes that the peer has answered. If it was silent before, the engine sends to it again at once.
@@ -317,6 +322,47 @@ impl Peer {
 
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn confirmations(&self) -> &Semaphore {
+        &self.confirmations
+    }
+
+    /// Notes that the peer has accepted a message that this leader of `term` sent at `sent`. A late answer
+    /// proves nothing about the present: it may have waited while this process was paused.
+    pub(super) fn note_following(&self, term: Term, sent: Instant) {
+        let now = Instant::now();
+        if now - sent <= self.timing().answer() {
+            let mut followed = self.followed.lock();
+            *followed = (*followed).max(Some((term, now)));
+        }
+    }
+
+    /// The time since the peer last answered this node as the leader of `term`.
+    pub fn followed_ago(&self, term: Term) -> Option<Duration> {
+        self.followed.lock().filter(|(led, _)| *led == term).map(|(_, at)| at.elapsed())
+    }
+
+    pub(super) fn note_voted_with(&self, term: Term, last: LogId) {
+        *self.voted_with.lock() = Some((term, last));
+    }
+
+    /// The entry up to which the peer's log is known to equal this node's, from its vote in `term`.
+    pub(super) fn voted_with(&self, term: Term) -> Option<LogId> {
+        self.voted_with.lock().filter(|(voted, _)| *voted == term).map(|(_, last)| last)
+    }
+
+    pub(super) fn note_snapshot(&self, term: Term, last: LogIndex) {
+        *self.sent_snapshot.lock() = Some((term, last));
+    }
+
+    /// The last entry of the latest snapshot for the peer in this term.
+    pub fn sent_snapshot(&self, term: Term) -> Option<LogIndex> {
+        self.sent_snapshot.lock().filter(|(led, _)| *led == term).map(|(_, last)| last)
+    }
+
+    pub fn snapshot_progress(&self) -> &ProgressSlot {
+        &self.snapshot_progress
     }
 
     /// Notes that the peer has acknowledged everything up to `last` to this leader of `term`.
@@ -343,21 +389,13 @@ impl Peer {
     }
 }
 
-/// The innermost error, which says what happened.
-pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
-}
-
 /// All other members, by id.
 #[derive(Clone)]
 pub struct PeerPool {
     net: Arc<dyn Net>,
     /// The header of this node's messages, without the receiver.
     header: Header,
+    distances: Arc<Distances>,
     faults: Faults,
     addresses: Addresses,
     metrics: Arc<Metrics>,
@@ -379,6 +417,7 @@ impl PeerPool {
     pub fn new(
         net: Arc<dyn Net>,
         header: Header,
+        timing: Timing,
         faults: Faults,
         addresses: Addresses,
         metrics: Arc<Metrics>,
@@ -387,9 +426,20 @@ impl PeerPool {
         let (refusals, refused) = mpsc::unbounded_channel();
         let (returned, returns) = mpsc::unbounded_channel();
         let restrictions = Restrictions::default();
-        let peers = Arc::default();
-        let pool =
-            Self { net, header, faults, addresses, metrics, events, restrictions, peers, refusals, returned };
+        let (peers, distances) = (Arc::default(), Arc::new(Distances::new(timing)));
+        let pool = Self {
+            net,
+            header,
+            distances,
+            faults,
+            addresses,
+            metrics,
+            events,
+            restrictions,
+            peers,
+            refusals,
+            returned,
+        };
         (pool, PeerNews { refusals: refused, returned: returns })
     }
 
@@ -400,9 +450,12 @@ impl PeerPool {
 
     /// Connects to all members again, for example with a new certificate. Members that no longer trust the
     /// old one would otherwise close connections in use.
-    pub async fn renew_connections(&self) {
-        let peers: Vec<_> = self.peers.lock().values().cloned().collect();
-        futures::future::join_all(peers.iter().map(|peer| peer.renew())).await;
+    pub fn renew_connections(&self) {
+        self.peers.lock().values().for_each(|peer| peer.renew());
+    }
+
+    pub fn distances(&self) -> &Distances {
+        &self.distances
     }
 
     pub fn addresses(&self) -> &Addresses {
@@ -419,7 +472,12 @@ impl PeerPool {
                 net: self.net.clone(),
                 header: Header { to: id.0, ..self.header.clone() },
                 lanes: Default::default(),
-                questions: Default::default(),
+                distances: self.distances.clone(),
+                confirmations: Semaphore::new(MAX_CONFIRMATIONS),
+                followed: Mutex::default(),
+                voted_with: Mutex::default(),
+                sent_snapshot: Mutex::default(),
+                snapshot_progress: ProgressSlot::default(),
                 acknowledged: Mutex::new((0, None)),
                 draining: AtomicBool::new(false),
                 silent: AtomicBool::new(false),
@@ -445,23 +503,53 @@ impl PeerPool {
 #[cfg(test)]
 pub(super) mod tests {
     use crate::env::clock::SystemClock;
+    use crate::env::net::{self, BoxStream, Listener};
+    use crate::node::consensus::timing::tests::DEFAULTS;
     use crate::proto::peer::Run;
 
     use super::*;
 
-    #[test]
-    fn an_authority_is_the_host_and_port_of_a_url() {
-        assert_eq!(authority("http://node1:4000"), "node1:4000");
-        assert_eq!(authority("http://node1:4000/"), "node1:4000");
-    }
-
     /// The pool of a node without faults.
     pub fn pool() -> (PeerPool, PeerNews) {
-        let net: Arc<dyn Net> = Arc::new(crate::env::net::RealNet);
+        pool_on(Arc::new(crate::env::net::RealNet))
+    }
+
+    fn pool_on(net: Arc<dyn Net>) -> (PeerPool, PeerNews) {
         let header =
             Header { cluster: 1, from: 1, run: Some(Run { starts: 1, nonce: 1 }), ..Header::default() };
         let events = Arc::new(Events::new(Arc::new(SystemClock)));
-        PeerPool::new(net, header, Faults::default(), Addresses::default(), Arc::default(), events)
+        PeerPool::new(net, header, DEFAULTS, Faults::default(), Addresses::default(), Arc::default(), events)
+    }
+
+    /// Each connection takes a second. The number of attempts is counted.
+    #[derive(Default)]
+    struct SlowNet(AtomicU64);
+
+    impl Net for SlowNet {
+        fn bind<'a>(&'a self, _: &'a str, _: u16) -> net::BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+            Box::pin(std::future::pending())
+        }
+
+        fn connect<'a>(&'a self, _: &'a str) -> net::BoxFuture<'a, io::Result<BoxStream>> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Box::pin(
+                tokio::time::sleep(Duration::from_secs(1)).map(|()| Ok(Box::new(tokio::io::empty()) as _)),
+            )
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_times_out_does_not_cancel_the_dial() {
+        let net = Arc::new(SlowNet::default());
+        let (pool, _news) = pool_on(net.clone());
+        let peer = pool.peer(MemberId(2), &Member { url: "http://far:4000".to_owned(), ..Member::default() });
+        let began = Instant::now();
+        for _ in 0..3 {
+            let request = peer.request(Duration::from_millis(100), |control| control.send_ping(0));
+            assert!(request.await.is_err());
+        }
+        assert!(peer.connection(Lane::Control).await.is_ok());
+        assert_eq!((began.elapsed(), net.0.load(Ordering::Relaxed)), (Duration::from_secs(1), 1));
     }
 
     #[tokio::test]
@@ -470,7 +558,7 @@ pub(super) mod tests {
         let peer = pool.peer(MemberId(2), &Member::default());
         peer.note_answer();
         assert!(news.returned.try_recv().is_err(), "it was never away");
-        peer.hang_up(Lane::Bulk).await;
+        peer.note_silence();
         peer.note_answer();
         peer.note_answer();
         assert_eq!(news.returned.try_recv(), Ok(MemberId(2)));

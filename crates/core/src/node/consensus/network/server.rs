@@ -1,5 +1,6 @@
 //! Receives messages for openraft. The caller has checked the header of each message.
 
+use std::cmp;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,19 +20,21 @@ use crate::env::Workers;
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::Store;
 use crate::proto::peer as pb;
-use crate::types::MemberId;
+use crate::types::{ElectionPolicy, MemberId};
 
 use super::super::check_quorum::Restrictions;
 use super::super::committed::MissingEntries;
 use super::super::detector::Detector;
 use super::super::leader_contact::LeaderContact;
 use super::super::state_machine::SnapshotData;
+use super::super::tie_break::TieBreak;
 use super::super::types::{
     Raft, RaftSnapshot, RaftVote, SnapshotMeta, StoredMembership, TypeConfig, decode_membership,
     entry_from_pb, from_raft_id, log_id_from_pb, log_id_to_pb, to_raft_id, to_raft_vote, vote_from_pb,
     vote_to_pb,
 };
 use super::disk_progress::DiskProgress;
+use super::progress::ProgressSlot;
 use super::snapshot::SNAPSHOT_FORMAT;
 use super::{RefusalKind, refusal};
 
@@ -47,10 +50,14 @@ pub struct RaftServer {
     pub(crate) leader_contact: LeaderContact,
     pub(crate) detector: Arc<Detector>,
     pub(crate) me: MemberId,
+    pub(crate) policy: ElectionPolicy,
     /// True if this node is about to stop. Its answers then say so.
     pub(crate) draining: Arc<AtomicBool>,
     pub(crate) restrictions: Restrictions,
     pub(crate) disk_progress: Arc<Mutex<DiskProgress>>,
+    pub(crate) tie_break: TieBreak,
+    /// The snapshot that this node receives.
+    pub(crate) receiving: ProgressSlot,
     /// The proof that a leader lacks committed entries, if there was such a leader.
     pub(crate) missing: Arc<watch::Sender<Option<MissingEntries>>>,
 }
@@ -97,6 +104,7 @@ impl RaftServer {
             || self.restrictions.state_differs()
             || self.restrictions.is_disk_low()
             || self.restrictions.is_disk_stalled()
+            || self.restrictions.loses_large_packets()
     }
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
@@ -162,6 +170,11 @@ impl RaftServer {
                 self.leader_contact.note(&vote);
                 return Ok(append_to_pb(Ok(None), self.declines()));
             }
+            Err(_) if self.disk_progress.lock().is_broken(self.log.durable_id()) => {
+                // The leader is alive, but must not count on this node.
+                self.leader_contact.note(&vote);
+                return Err(Status::unavailable("its disk does not finish its writes"));
+            }
             Err(_) => answering.await,
         };
         let response = response.map_err(stopped)?;
@@ -196,8 +209,27 @@ impl RaftServer {
         if self.detector.protects_leader() || self.has_just_won() {
             return Ok(self.refused());
         }
-        let response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        let (candidate, its_log) = (request.vote.leader_id, request.last_log_id.map(from_raft_id));
+        let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        if response.vote_granted {
+            let could_win =
+                self.policy != ElectionPolicy::Raft && !self.declines() && self.log.last_id() == its_log;
+            match self.compare_rank(candidate.voted_for) {
+                Some(cmp::Ordering::Less) => self.tie_break.note_granted(candidate.term),
+                Some(_) if could_win => response.vote_granted = !self.tie_break.objects(candidate.term),
+                _ => {}
+            }
+        }
         Ok(vote_reply(response))
+    }
+
+    /// `Less` if this other member has its turn before this node. `None` unless both are members.
+    fn compare_rank(&self, member: u64) -> Option<cmp::Ordering> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let name = |id| metrics.membership_config.membership().get_node(&id).map(|member| &member.name);
+        let by_name = name(member)?.cmp(name(self.me.0)?);
+        Some(if self.policy == ElectionPolicy::HighestId { by_name.reverse() } else { by_name })
     }
 
     /// Whether this node was just elected and waits for its first answers as the leader. The engine protects
@@ -254,13 +286,15 @@ impl RaftServer {
         };
         tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
         let mut writer = self.store.receive().map_err(stopped)?;
+        let mut meter = self.receiving.begin("snapshot from the leader".to_owned());
         while let Some(part) = parts.next().await {
             let part = part?;
             self.leader_contact.note(&vote);
-            match part.part {
-                Some(pb::snapshot_part::Part::Chunk(chunk)) => writer.write(&chunk).map_err(stopped)?,
-                _ => return Err(malformed("a snapshot part that is not a chunk")),
-            }
+            let Some(pb::snapshot_part::Part::Chunk(chunk)) = part.part else {
+                return Err(malformed("a snapshot part that is not a chunk"));
+            };
+            writer.write(&chunk).map_err(stopped)?;
+            meter.add(chunk.len(), part.expected_bytes);
         }
         // To read everything back and sync it takes too long for the thread that answers votes.
         let finished = self.workers.run("snapshot-check", move || writer.finish()).await;

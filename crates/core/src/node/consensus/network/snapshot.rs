@@ -1,12 +1,16 @@
 //! Sends snapshots. A transfer lasts as long as the peer accepts its parts. The engine sends nothing else to
 //! the peer in the meantime, so a transfer without progress must end and start again.
+//!
+//! Each transfer has a connection of its own. A ping follows each piece on it, and its answer tells that the
+//! piece has arrived, which `pacing` needs to know.
 
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -17,14 +21,20 @@ use super::super::state_machine::SnapshotData;
 use super::super::types::{
     RaftSnapshot, RaftVote, encode_membership, log_id_to_pb, vote_from_pb, vote_to_pb,
 };
+use super::connection::Connection;
 use super::faults::LINK_IS_CUT;
-use super::pool::{Lane, Peer};
+use super::pacing::Window;
+use super::pool::Peer;
+use super::progress::Meter;
+use super::revocable::revocable;
 
 /// A transfer fails when the peer accepts no part for this time, which is far longer than a busy disk needs
 /// to write a part. The whole transfer has no limit.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
 /// The time from the last part to the answer, in which the peer checks, syncs and installs the snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The size of one message. On a thin link, a heartbeat may have to wait for one.
+const PIECE_BYTES: usize = 64 * 1024;
 /// The format of the snapshot stream's header.
 pub const SNAPSHOT_FORMAT: u32 = 1;
 
@@ -63,28 +73,57 @@ impl Transfer {
     }
 }
 
-/// The parts of a snapshot. An error ends the stream, and therefore the call. A worker makes the parts,
+/// Everything that follows the arrival of the pieces.
+struct Pace {
+    connection: Arc<Connection>,
+    window: Window,
+    meter: Meter,
+}
+
+/// The parts of a snapshot. An error ends the stream, and therefore the call. A worker makes the chunks,
 /// because each takes some milliseconds.
 fn snapshot_parts(
     header: pb::SnapshotHeader,
     snapshot: SnapshotData,
     transfer: Arc<Transfer>,
+    Pace { connection, mut window, mut meter }: Pace,
     workers: Workers,
 ) -> impl Stream<Item = pb::SnapshotPart> + Send + 'static {
     async_stream::stream! {
-        yield pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)) };
+        yield pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)), expected_bytes: 0 };
         let SnapshotData::Image(mut image) = snapshot else {
             return transfer.fail("a received snapshot cannot be passed on");
         };
-        let chunks = workers.steps("snapshot", move || image.next_chunk());
+        let chunks = workers.steps("snapshot", move || {
+            image.next_chunk().map(|chunk| chunk.map(|chunk| (chunk, image.expected_bytes())))
+        });
+
+        let mut arrivals = FuturesOrdered::new();
         loop {
-            match chunks.next().await.flatten() {
-                Ok(Some(chunk)) => {
-                    transfer.expect_within(SNAPSHOT_STALL);
-                    yield pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Chunk(chunk)) };
-                }
+            let (mut chunk, expected_bytes) = match chunks.next().await.flatten() {
+                Ok(Some(chunk)) => chunk,
                 Ok(None) => return transfer.expect_within(INSTALL_TIMEOUT),
                 Err(error) => return transfer.fail(error),
+            };
+            while !chunk.is_empty() {
+                // Takes the answers that are there, and waits for more while the window is full.
+                while let Some((answer, bytes, sent)) = match window.is_full() {
+                    true => arrivals.next().await,
+                    false => arrivals.next().now_or_never().flatten(),
+                } {
+                    if let Err(status) = answer as Result<(), tonic::Status> {
+                        return transfer.fail(status.message());
+                    }
+                    window.note_arrived(bytes, sent);
+                    meter.add(bytes, expected_bytes);
+                    transfer.expect_within(SNAPSHOT_STALL);
+                }
+
+                let piece = chunk.split_to(chunk.len().min(PIECE_BYTES));
+                let (bytes, sent) = (piece.len(), Instant::now());
+                yield pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Chunk(piece)), expected_bytes };
+                window.note_sent(bytes);
+                arrivals.push_back(connection.send_ping(0).map(move |answer| (answer, bytes, sent)));
             }
         }
     }
@@ -120,15 +159,21 @@ async fn send_whole(
         membership_at: membership.log_id().map(log_id_to_pb),
         membership: Some(encode_membership(membership.membership())),
     };
-    let mut client = peer.client(Lane::Bulk).await?;
+    peer.note_snapshot(vote.leader_id.term, snapshot.meta.last_log_id.map_or(0, |last| last.index));
+    let connection = Arc::new(peer.open(peer.url()).await?);
+    peer.admission(&connection).await?;
+
     tracing::info!(to = %peer.url(), upto = ?snapshot.meta.last_log_id.map(|id| id.index), "sending a snapshot");
     let transfer = Transfer::begin();
-    let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), workers.clone());
-    let sent = match transfer.answer(client.install_snapshot(parts)).await {
+    let meter = peer.snapshot_progress().begin(format!("snapshot for {}", peer.url()));
+    let pace = Pace { connection: connection.clone(), window: Window::new(peer.timing().round_trip), meter };
+    let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), pace, workers.clone());
+    let (parts, _revoker) = revocable(Box::pin(parts));
+    let sent = match transfer.answer(connection.client().install_snapshot(parts)).await {
         Some(Ok(response)) => Ok(response.into_inner()),
-        Some(Err(status)) => Err(peer.failed(Lane::Bulk, &status).await),
+        Some(Err(status)) => Err(peer.failed(&connection, &status)),
         None => {
-            peer.hang_up(Lane::Bulk).await;
+            peer.note_silence();
             Err(format!("{} does not accept the snapshot", peer.url()))
         }
     };

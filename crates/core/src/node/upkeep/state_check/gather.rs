@@ -18,9 +18,8 @@ use crate::types::{LogId, MemberId};
 
 use super::judge::{Holds, Report, Verdict, judge};
 
-/// Pause between two rounds of questions, and the time limit of one question.
+/// Pause between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the rest after a majority has answered. The rest cannot change the verdict;
 /// it is only named in the log.
 const GRACE: Duration = Duration::from_secs(2);
@@ -82,24 +81,24 @@ async fn ask_all(
 }
 
 async fn ask(peer: Arc<Peer>, at: LogId) -> (MemberId, Option<Holds>) {
-    let answer = tokio::time::timeout(ASK_TIMEOUT, question(&peer, at)).await;
+    let answer = tokio::time::timeout(peer.timing().answer(), question(&peer, at)).await;
     (peer.id(), answer.ok().flatten())
 }
 
 /// `None`: the member does not answer.
 async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
-    let mut client = peer.client(Lane::Control).await.ok()?;
+    let control = peer.connection(Lane::Control).await.ok()?;
     let message = pb::StateHashRequest {
         header: Some(peer.header()),
         at: Some(pb::LogId { term: at.term, index: at.index }),
         format: STATE_HASH_FORMAT,
     };
-    match peer.call(client.state_hash(message)).await {
+    match peer.call(control.client().state_hash(message)).await {
         Ok(response) => Some(holds(response.into_inner())),
         // The member runs an older version, which does not compare states.
         Err(status) if status.code() == tonic::Code::Unimplemented => Some(Holds::Nothing),
         Err(status) => {
-            let why = peer.failed(Lane::Control, &status).await;
+            let why = peer.failed(&control, &status);
             tracing::debug!(peer = %peer.url(), "no answer about its state: {why}");
             None
         }

@@ -221,8 +221,12 @@ impl Cluster {
             id: MemberId(i as u64),
             name: self.nodes[i].name.clone(),
             draining: false,
+            unreachable: !self.reaches(me, i),
             caught_up: node.leads && self.reaches(me, i) && self.nodes[i].log == node.log,
         };
+        let quiet_for = self.now.saturating_sub(node.quiet_since);
+        // A campaign that fails starts the timeout again.
+        let restarted = node.campaigned.map_or(Duration::ZERO, |at| at.saturating_sub(node.quiet_since));
         ElectionView {
             me: MemberId(me as u64),
             voters: (0..3).map(voter).collect(),
@@ -231,8 +235,10 @@ impl Cluster {
             leader_alive: self.leader_alive(me),
             last_leader: node.leader.map(|leader| MemberId(leader as u64)),
             leader_gone: node.leader_gone,
-            quiet_for: self.now.saturating_sub(node.quiet_since),
+            quiet_for,
             fresh: node.term == 0,
+            never_led: node.term == 0,
+            timeout: restarted + LEASE + Duration::from_millis(WAITS[node.waits % WAITS.len()]),
             lease: LEASE,
             step: STEP,
         }
@@ -246,8 +252,10 @@ impl Cluster {
                 self.note(&format!("{} → {}: you rank higher, take over", self.name(i), self.name(to)));
                 self.ask_for_votes(to);
             }
-            Decision::Campaign if self.may_campaign(i) => self.campaign(i),
-            _ if self.engine_campaigns(i, &view) => self.campaign(i),
+            Decision::Campaign if self.may_campaign(i) => {
+                self.nodes[i].waits += usize::from(view.quiet_for >= view.timeout);
+                self.campaign(i);
+            }
             _ => {}
         }
     }
@@ -255,16 +263,6 @@ impl Cluster {
     /// Allows one campaign in each step.
     fn may_campaign(&self, i: usize) -> bool {
         self.nodes[i].campaigned.is_none_or(|at| self.now >= at + STEP)
-    }
-
-    fn engine_campaigns(&mut self, i: usize, view: &ElectionView) -> bool {
-        let node = &mut self.nodes[i];
-        let wait = Duration::from_millis(WAITS[node.waits % WAITS.len()]);
-        let since =
-            node.campaigned.map_or(view.quiet_for, |at| view.quiet_for.min(self.now.saturating_sub(at)));
-        let due = self.policy == ElectionPolicy::Raft && !view.leads && !view.fresh && since >= LEASE + wait;
-        node.waits += usize::from(due);
-        due
     }
 
     fn campaign(&mut self, me: usize) {

@@ -28,6 +28,9 @@ pub struct SnapshotImage {
     answer_count: u64,
     rows: RowsRange,
     row_count: u64,
+    /// The bytes of the rows so far, and those of the chunks that hold them.
+    row_bytes: u64,
+    chunk_bytes: u64,
     hasher: blake3::Hasher,
     /// Dropped after `answers` and `rows`, which read from it.
     view: Arc<View>,
@@ -51,6 +54,8 @@ impl SnapshotImage {
             answer_count: 0,
             rows: view.all_rows()?,
             row_count: 0,
+            row_bytes: 0,
+            chunk_bytes: 0,
             hasher: blake3::Hasher::new(),
             view,
         })
@@ -88,7 +93,14 @@ impl SnapshotImage {
             },
             Stage::Done => return Ok(None),
         }
+        self.chunk_bytes += chunk.len() as u64;
         Ok(Some(chunk.freeze()))
+    }
+
+    /// The size of all chunks, if the remaining rows compress like those so far. 0 before the first row.
+    pub fn expected_bytes(&self) -> u64 {
+        let scaled = u128::from(self.chunk_bytes) * u128::from(self.view.meta.row_bytes);
+        scaled.checked_div(self.row_bytes.into()).map_or(0, |bytes| bytes as u64)
     }
 
     /// The next part and its kind, or `None` if nothing is left.
@@ -137,6 +149,7 @@ impl SnapshotImage {
             }
             frame::put_row(id, encoded.value(), &mut raw);
             self.row_count += 1;
+            self.row_bytes += encoded.value().len() as u64;
         }
         Ok(raw)
     }

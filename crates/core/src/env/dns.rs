@@ -1,0 +1,122 @@
+//! Keeps a slow DNS server from delaying connections between members.
+//!
+//! A resolver whose first server is down answers after five seconds, which is longer than any deadline of an
+//! election. So a lookup is never cancelled, and if it is slow, the connection goes to the address from the
+//! previous lookup. A stale address does no harm, because each message names the member for which it is meant.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::Shared;
+use parking_lot::Mutex;
+
+use super::net::{BoxFuture, BoxStream, Listener, Net, RealNet};
+
+/// The time for which a connection waits for a fresh answer although it has an older one.
+const PATIENCE: Duration = Duration::from_millis(25);
+/// Limit of remembered names. A cluster has far fewer members, but a joining node may name any address.
+const MAX_NAMES: usize = 1024;
+
+type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
+type Lookup = Shared<BoxFuture<'static, Answer>>;
+
+#[derive(Default)]
+struct Name {
+    /// The last successful answer.
+    known: Vec<SocketAddr>,
+    running: Option<Lookup>,
+}
+
+/// TCP through the operating system, with remembered addresses.
+pub struct ResolvingNet {
+    look_up: fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>,
+    /// By `host:port`.
+    names: Arc<Mutex<BTreeMap<String, Name>>>,
+}
+
+impl Default for ResolvingNet {
+    fn default() -> Self {
+        Self {
+            look_up: |authority| Box::pin(async { Ok(tokio::net::lookup_host(authority).await?.collect()) }),
+            names: Arc::default(),
+        }
+    }
+}
+
+impl ResolvingNet {
+    async fn resolve(&self, authority: &str) -> Answer {
+        if let Ok(address) = authority.parse() {
+            return Ok(vec![address]);
+        }
+        let (lookup, known) = {
+            let mut names = self.names.lock();
+            if names.len() >= MAX_NAMES {
+                names.clear();
+            }
+            let name = names.entry(authority.to_owned()).or_default();
+            (name.running.get_or_insert_with(|| self.start(authority.to_owned())).clone(), name.known.clone())
+        };
+        match known.is_empty() {
+            true => lookup.await,
+            false => tokio::time::timeout(PATIENCE, lookup).await.unwrap_or(Ok(known)),
+        }
+    }
+
+    fn start(&self, authority: String) -> Lookup {
+        let (names, answer) = (self.names.clone(), (self.look_up)(authority.clone()));
+        let lookup: BoxFuture<'static, Answer> = Box::pin(async move {
+            let answer = answer.await.map_err(Arc::new);
+            if let Some(name) = names.lock().get_mut(&authority) {
+                name.running = None;
+                if let Ok(addresses) = &answer {
+                    name.known.clone_from(addresses);
+                }
+            }
+            answer
+        });
+        let lookup = lookup.shared();
+        tokio::spawn(lookup.clone());
+        lookup
+    }
+}
+
+impl Net for ResolvingNet {
+    fn bind<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        RealNet.bind(host, port)
+    }
+
+    fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            let addresses = self.resolve(authority).await;
+            let addresses = addresses.map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+            RealNet::connect_to(&*addresses).await
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_connection_waits_for_a_slow_lookup_and_it_may_give_up() {
+        const SLOW: Duration = Duration::from_secs(5);
+        let net = ResolvingNet {
+            look_up: |_| Box::pin(tokio::time::sleep(SLOW).map(|()| Ok(vec![([10, 0, 0, 7], 4000).into()]))),
+            names: Arc::default(),
+        };
+        let began = Instant::now();
+        assert!(tokio::time::timeout(SLOW / 2, net.resolve("node-2:4000")).await.is_err());
+        let first = net.resolve("node-2:4000").await.expect("found");
+        assert_eq!(began.elapsed(), SLOW, "the first lookup went on");
+
+        assert_eq!(net.resolve("node-2:4000").await.expect("remembered"), first);
+        assert_eq!(began.elapsed(), SLOW + PATIENCE);
+    }
+}

@@ -1,0 +1,85 @@
+//! Detects that this node's large packets are lost while its small ones arrive: an MTU black hole.
+//!
+//! Such a leader keeps its followers, because heartbeats are small, but commits nothing after the first large
+//! entry. Slow disks and a thin link look the same at first. So a leader whose commits have stopped sends each
+//! voter a large ping and a small one. If no majority gets the large one, the leader falls silent. It cannot
+//! hand over in the usual way, because no follower has its whole log. Afterwards the node declines the
+//! leadership until its large pings arrive again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::Consensus;
+use super::network::pool::{Lane, Peer};
+
+/// The time between two looks at the commit index.
+const LOOK: Duration = Duration::from_millis(250);
+/// Larger than a jumbo frame, so that the ping fills a packet of any network.
+const LARGE_PING_BYTES: usize = 10_000;
+
+/// The reason why a node declines the leadership, for the log and `/readyz`.
+pub const LARGE_PACKETS_LOST: &str = "large packets of this node do not reach the other members, although small ones do, so it does not lead. Check the MTU of its network, and that firewalls pass ICMP";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Arrives {
+    Everything,
+    OnlySmall,
+    Nothing,
+}
+
+impl Consensus {
+    /// Runs until the node stops.
+    pub async fn watch_large_packets(self) {
+        let restrictions = self.pool().restrictions().clone();
+        let (mut committed, mut progress_at) = (None, Instant::now());
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let view = self.view();
+            if !view.engine_leads || view.committed == view.last_log || view.committed != committed {
+                (committed, progress_at) = (view.committed, Instant::now());
+            }
+            let was_lost = restrictions.loses_large_packets();
+            if !was_lost && progress_at.elapsed() < self.timing().answer() {
+                continue;
+            }
+
+            let others = view.voters().filter(|voter| voter.id != self.me());
+            let arrives = join_all(others.filter_map(|voter| self.peer(voter.id)).map(probe)).await;
+            let reached = 1 + arrives.iter().filter(|arrives| **arrives == Arrives::Everything).count();
+            let lacks_majority = reached * 2 <= view.voters().count();
+            let is_proven = arrives.contains(&Arrives::OnlySmall) && self.view().committed == committed;
+            let is_lost = lacks_majority && (was_lost || is_proven);
+
+            restrictions.set_loses_large_packets(is_lost);
+            match (was_lost, is_lost) {
+                (false, true) => tracing::error!("{LARGE_PACKETS_LOST}"),
+                (true, false) => tracing::info!("large packets of this node are no longer lost"),
+                _ => {}
+            }
+            progress_at = Instant::now();
+        }
+    }
+}
+
+/// The large ping takes the lane for forwarded writes, which a leader does not use. A lost packet blocks its
+/// connection for good, so it must not be the one for heartbeats.
+async fn probe(peer: Arc<Peer>) -> Arrives {
+    if ping(&peer, Lane::Forward, LARGE_PING_BYTES).await {
+        Arrives::Everything
+    } else if !ping(&peer, Lane::Control, 0).await {
+        Arrives::Nothing
+    } else if ping(&peer, Lane::Forward, LARGE_PING_BYTES).await {
+        // The link was down for a moment, or the connection was an old one.
+        Arrives::Everything
+    } else {
+        Arrives::OnlySmall
+    }
+}
+
+async fn ping(peer: &Peer, lane: Lane, padding_bytes: usize) -> bool {
+    let Ok(connection) = peer.connection(lane).await else { return false };
+    connection.ping(padding_bytes, peer.timing()).await.is_ok()
+}

@@ -1,0 +1,117 @@
+//! Keeps the connections to all other members open, and measures their round trips.
+//!
+//! A new connection takes up to four round trips. So followers connect to each other, too, although they have
+//! nothing to say until their leader fails: the election then finds its connections ready.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::types::MemberId;
+
+use super::super::Consensus;
+use super::super::types::Aim;
+use super::super::view::{MemberView, View};
+use super::pool::{LANES, Lane, Peer};
+use super::{RefusalKind, refusal_kind};
+
+/// The pause between two pings on the control lane. The round trip follows a change within three of them.
+const CONTROL_PAUSE: Duration = Duration::from_millis(500);
+/// The pause on the other lanes, whose pings only find dead connections.
+const DATA_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings about the settings.
+const ADVICE_PAUSE: Duration = Duration::from_secs(60);
+
+impl Consensus {
+    /// Runs until the node stops.
+    pub async fn keep_connected(self) {
+        let mut tasks: BTreeMap<MemberId, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut advised: Option<tokio::time::Instant> = None;
+        loop {
+            let changes = self.changes();
+            let view = self.view();
+            let others = view.members.iter().filter(|member| self.is_worth_a_connection(&view, member));
+            let others: BTreeMap<_, _> = others.map(|member| (member.id, member)).collect();
+            tasks.retain(|id, _| others.contains_key(id));
+            self.pool().distances().set_members(others.values().map(|member| (member.id, member.voter)));
+            for id in others.into_keys() {
+                let Some(peer) = self.peer(id) else { continue };
+                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keep_open(peer))));
+            }
+
+            if let Some(advice) = self.timing().advice()
+                && advised.is_none_or(|at| at.elapsed() >= ADVICE_PAUSE)
+            {
+                advised = Some(tokio::time::Instant::now());
+                tracing::warn!("{advice}");
+            }
+            let _ = tokio::time::timeout(DATA_PAUSE, changes).await;
+        }
+    }
+
+    /// A node that has lost its disk stays a member until its successor votes, but nothing answers for it.
+    fn is_worth_a_connection(&self, view: &View, member: &MemberView) -> bool {
+        let has_successor = view
+            .members
+            .iter()
+            .any(|other| other.name == member.name && other.aim == Aim::Replace(member.id));
+        member.name != self.options().name && member.id != self.me() && member.has_started() && !has_successor
+    }
+}
+
+async fn keep_open(peer: Arc<Peer>) {
+    join_all(LANES.map(|lane| keep_lane_open(&peer, lane))).await;
+}
+
+async fn keep_lane_open(peer: &Peer, lane: Lane) {
+    let mut was_lost = false;
+    loop {
+        let pinged = ping(peer, lane).await;
+        if lane != Lane::Control {
+            tokio::time::sleep(DATA_PAUSE).await;
+            continue;
+        }
+        match pinged {
+            // The first answer on a connection says nothing about the round trip, but the next one does.
+            Pinged::Answered(None) => continue,
+            Pinged::Answered(Some(round_trip)) => {
+                peer.note_round_trip(Some(round_trip));
+                // Otherwise a ping is no news: it also passes a link that the laboratory has cut.
+                if std::mem::take(&mut was_lost) {
+                    peer.note_answer();
+                }
+            }
+            Pinged::Refused => {}
+            Pinged::Lost => {
+                was_lost = true;
+                peer.note_round_trip(None);
+                peer.note_silence();
+            }
+        }
+        tokio::time::sleep(CONTROL_PAUSE).await;
+    }
+}
+
+enum Pinged {
+    Answered(Option<Duration>),
+    /// The member is there, but is starting or has an objection. Real messages report that.
+    Refused,
+    Lost,
+}
+
+async fn ping(peer: &Peer, lane: Lane) -> Pinged {
+    let Ok(connection) = peer.connection(lane).await else { return Pinged::Lost };
+    match connection.ping(0, peer.timing()).await {
+        Ok(round_trip) => Pinged::Answered(round_trip),
+        Err(status) if refusal_kind(&status).is_some_and(|kind| kind != RefusalKind::WrongAddress) => {
+            Pinged::Refused
+        }
+        Err(_) => {
+            connection.close();
+            Pinged::Lost
+        }
+    }
+}

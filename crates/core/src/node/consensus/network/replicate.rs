@@ -1,0 +1,266 @@
+//! Streams log entries to a follower, without waiting for the answers to earlier ones.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use crate::env::Timer;
+use crate::proto::peer as pb;
+
+use super::super::timing::Timing;
+use super::super::types::{RaftLogId, from_raft_id};
+use super::client::{AppendRequest, AppendResult, append_from_pb, append_to_pb, unreachable};
+use super::faults::through;
+use super::pool::{Lane, Peer};
+use super::revocable::revocable;
+use super::sent::MessageKind;
+
+/// The time for which the report of a commit waits for entries that can carry it.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+
+/// The messages of one stream that wait for their answers.
+#[derive(Default)]
+struct Unanswered {
+    /// The time at which each was sent, and its size, the oldest first.
+    messages: VecDeque<(Instant, usize)>,
+    /// True after more answers than messages, which only the laboratory causes.
+    miscounted: bool,
+}
+
+impl Unanswered {
+    /// Returns the time at which the answered message was sent.
+    fn note_answer(&mut self) -> Instant {
+        let answered = self.messages.pop_front();
+        self.miscounted |= answered.is_none();
+        answered.map_or_else(Instant::now, |(sent, _)| sent)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty() && !self.miscounted
+    }
+
+    /// The time that the next answer may take. openraft itself has no deadline for a stream.
+    fn patience(&self, peer: &Peer) -> Duration {
+        let bytes = self.messages.front().map_or(0, |(_, bytes)| *bytes as u64);
+        // The laboratory may change the delay at any time.
+        let delay = peer.link().map_or(Duration::ZERO, |link| link.delay());
+        peer.timing().answer() + Timing::transmission(bytes) + delay
+    }
+}
+
+/// Converts the requests to messages, and notes them in `unanswered`.
+///
+/// The engine reports each commit at once, in its own message. The report waits a moment for the next
+/// entries, which carry it, too. Under load, this saves half of the messages.
+fn outgoing<S>(
+    first: AppendRequest,
+    rest: S,
+    peer: Arc<Peer>,
+    unanswered: Arc<Mutex<Unanswered>>,
+) -> impl Stream<Item = pb::AppendRequest> + Send + 'static
+where
+    S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
+{
+    let mut rest = rest.fuse();
+    async_stream::stream! {
+        let noted = |message: pb::AppendRequest| {
+            unanswered.lock().messages.push_back((Instant::now(), message.encoded_len()));
+            peer.sent().note(MessageKind::Entries);
+            message
+        };
+        let mut timer = Timer::default();
+        yield noted(append_to_pb(first, Some(peer.header())));
+        while let Some(mut request) = rest.next().await {
+            let until = Instant::now() + COMMIT_DELAY;
+            while request.entries.is_empty()
+                && let Some(Some(later)) = timer.before(until, rest.next()).await
+            {
+                request = later;
+            }
+            yield noted(append_to_pb(request, None));
+        }
+    }
+}
+
+/// The answer to a request with entries that the follower had when it voted for this leader.
+///
+/// A new leader finds the end of each follower's log by bisection, with one round trip for each step, and commits
+/// nothing until then. But the vote has named that end, and was on disk together with it. If the leader has the
+/// same entry, both logs are equal up to it (Raft, section 5.3). These entries are from earlier terms, so their
+/// acknowledgement commits nothing (section 5.4.2).
+fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
+    let term = request.vote.leader_id.term;
+    let end = peer.voted_with(term)?;
+    let matched = request.entries.iter().map(|entry| entry.log_id).rfind(|id| id.index <= end.index)?;
+    peer.note_acknowledged(term, Some(from_raft_id(matched)));
+    Some(matched)
+}
+
+/// Sends requests as they come, and yields the answers in order.
+///
+/// - The stream takes one request before it connects. If it failed before that, openraft would start it again
+///   without a pause.
+/// - When the stream ends or is dropped, the requests are dropped, too. Otherwise the old connection could
+///   take requests that the next stream must send.
+/// - The stream ends without an error only after all answers. Otherwise the engine would continue with
+///   requests that it has given up in the meantime.
+/// - If the follower owes an answer and sends none for one to two times [`Unanswered::patience`], the stream
+///   fails, and the next one has a new connection.
+pub fn replicate<S>(peer: Arc<Peer>, mut requests: S) -> impl Stream<Item = AppendResult> + Send
+where
+    S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
+{
+    async_stream::try_stream! {
+        let Some(first) = requests.next().await else { return };
+        if let Some(matched) = known_from_vote(&peer, &first) {
+            yield Ok(Some(matched));
+            return;
+        }
+        let (term, renewals) = (first.vote.leader_id.term, peer.renewals());
+        let bulk = peer.connection(Lane::Bulk).await.map_err(unreachable)?;
+        peer.admission(&bulk).await.map_err(unreachable)?;
+        peer.may_lead().map_err(unreachable)?;
+        let silent = || {
+            bulk.close();
+            peer.note_silence();
+            unreachable(format!("{} does not reply", peer.url()))
+        };
+
+        let unanswered = Arc::<Mutex<Unanswered>>::default();
+        let patience = || unanswered.lock().patience(&peer);
+        let all_answered = || unanswered.lock().is_empty();
+        let messages = outgoing(first, requests, peer.clone(), unanswered.clone());
+        let messages = through(peer.link().cloned(), |link| &link.send, Lane::Bulk, Box::pin(messages));
+        let mut messages = Box::pin(messages.peekable());
+        // The peer waits only some time for the first message, so the call begins after the laboratory's delay.
+        tokio::time::timeout(patience() * 2, messages.as_mut().peek()).await.map(drop).map_err(|_| silent())?;
+        let (messages, _revoker) = revocable(messages);
+        let mut client = bulk.client();
+        let opening = bulk.unless_closed(tokio::time::timeout(patience() * 2, client.append(messages)));
+        let opened = opening.await.and_then(Result::ok).ok_or_else(silent)?;
+        let replies = opened.map_err(|status| unreachable(peer.failed(&bulk, &status)))?.into_inner();
+
+        let replies = through(peer.link().cloned(), |link| &link.receive, Lane::Control, replies);
+        let mut replies = pin!(replies.take_until(bulk.closed()));
+        let mut stalled = false;
+        loop {
+            match tokio::time::timeout(patience(), replies.next()).await {
+                Ok(Some(reply)) => {
+                    let reply = reply.map_err(|status| unreachable(peer.failed(&bulk, &status)))?;
+                    let sent = unanswered.lock().note_answer();
+                    stalled = false;
+                    yield append_from_pb(&peer, term, sent, reply)?;
+                }
+                Ok(None) if all_answered() => return,
+                Ok(None) => Err(unreachable(format!("the connection to {} ended before its reply", peer.url())))?,
+                Err(_) if all_answered() => stalled = false,
+                Err(_) if !stalled => stalled = true,
+                Err(_) => Err(silent())?,
+            }
+            if peer.renewals() != renewals && all_answered() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::future::pending;
+
+    use bytes::Bytes;
+    use http_body_util::StreamBody;
+    use hyper::body::{Frame, Incoming};
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use prost::Message;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc;
+
+    use super::super::ask::Answer;
+    use super::super::pool::tests::pool;
+    use super::*;
+    use crate::env::net::MEMBER_PREFACE;
+    use crate::node::consensus::types::{Member, RaftVote};
+    use crate::types::MemberId;
+
+    /// Accepts every call, answers the first question, and reads nothing. Each call's path goes to `called`.
+    async fn silent_peer(listener: TcpListener, called: mpsc::UnboundedSender<String>) {
+        let serve = |call: http::Request<Incoming>| {
+            let path = call.uri().path().to_owned();
+            called.send(path.clone()).expect("the test goes on");
+            async move {
+                let silence = async_stream::stream! {
+                    let _held = call;
+                    if path.ends_with("/Ask") {
+                        let pong = pb::Answer { id: 1, answer: Some(Answer::Pong(pb::Done {})) }.encode_to_vec();
+                        let framed = [&[0, 0, 0, 0, pong.len() as u8], &pong[..]].concat();
+                        yield Ok::<_, Infallible>(Frame::data(Bytes::from(framed)));
+                    }
+                    pending::<()>().await;
+                };
+                Ok::<_, Infallible>(http::Response::new(StreamBody::new(silence)))
+            }
+        };
+        let (mut stream, _) = listener.accept().await.expect("a connection");
+        stream.read_exact(&mut [0; MEMBER_PREFACE.len()]).await.expect("the first bytes");
+        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        let _ = server.serve_connection(TokioIo::new(stream), service_fn(serve)).await;
+    }
+
+    fn request() -> AppendRequest {
+        AppendRequest {
+            vote: RaftVote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+
+    async fn peer_that_only_answers_one_ping() -> (Arc<Peer>, mpsc::UnboundedReceiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let (called, calls) = mpsc::unbounded_channel();
+        tokio::spawn(silent_peer(listener, called));
+        (pool().0.peer(MemberId(2), &Member { url, ..Member::default() }), calls)
+    }
+
+    #[tokio::test]
+    async fn a_connection_on_which_nothing_arrives_is_replaced() {
+        let (peer, _calls) = peer_that_only_answers_one_ping().await;
+        let control = peer.connection(Lane::Control).await.expect("it listens");
+        peer.admission(&control).await.expect("the first ping");
+        for _ in 0..2 {
+            // The first request may still meet frames of the handshake.
+            let _ = peer.request(Duration::from_millis(200), |control| control.send_ping(0)).await;
+        }
+        assert!(control.is_closed(), "the connection is kept");
+    }
+
+    #[tokio::test]
+    async fn requests_are_dropped_with_their_stream_before_its_connection_ends() {
+        let (peer, mut calls) = peer_that_only_answers_one_ping().await;
+        let held = Arc::new(());
+        let inside = held.clone();
+        let requests = Box::pin(async_stream::stream! {
+            let _held = inside;
+            yield request();
+            pending::<()>().await;
+        });
+        let mut answers = Box::pin(replicate(peer, requests));
+        tokio::select! {
+            _ = answers.next() => panic!("a silent peer does not answer"),
+            () = async { while !calls.recv().await.expect("a call").ends_with("/Append") {} } => {}
+        }
+        drop(answers);
+        assert_eq!(Arc::strong_count(&held), 1, "the connection still asks for more");
+    }
+}

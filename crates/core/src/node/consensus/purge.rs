@@ -1,0 +1,76 @@
+//! Decides which entries leave the log.
+//!
+//! The log keeps `LOG_KEEP_ENTRIES` before the last snapshot. A follower that receives a snapshot needs all
+//! entries after it, however long the transfer takes. Otherwise it would need the next snapshot as soon as it
+//! has installed this one, and on a busy cluster it would never catch up. So the leader keeps these entries,
+//! too, unless the log exceeds `LOG_MAX_BYTES`. The engine's own policy knows nothing of that, and is off.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::types::LogIndex;
+
+use super::Consensus;
+
+/// A follower that has not answered for this time is not catching up. It is as long as a transfer may stall.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
+/// The time after which entries that were kept for a follower are looked at again.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+impl Consensus {
+    /// Purges the log after each snapshot, until the engine stops.
+    pub async fn purge_after_snapshots(self) {
+        let mut snapshots = self.inner.raft.watch_snapshot_progress();
+        loop {
+            let snapshot = snapshots.get();
+            if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(self.options().log_keep)) {
+                self.purge(self.kept_for_followers(upto).unwrap_or(upto)).await;
+            }
+            if let Ok(Err(_stopped)) = tokio::time::timeout(LOOK_AGAIN, snapshots.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Deletes log entries that the table holds, even if there are few. Large values can make such a log
+    /// large. Each call deletes the entries that the previous call has written to the table. Entries that
+    /// were kept for a follower go last.
+    pub async fn trim_log(&self) {
+        let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
+        if let Some(snapshot) = snapshot {
+            let purged = self.inner.log.last_purged().map(|last| last.index);
+            match self.kept_for_followers(snapshot.index) {
+                Some(kept_after) if Some(kept_after) > purged => self.purge(kept_after).await,
+                Some(_) => {
+                    tracing::warn!(
+                        "the log exceeds LOG_MAX_BYTES, so it loses entries that a member needs after its snapshot. If that member never catches up, raise LOG_MAX_BYTES"
+                    );
+                    self.purge(snapshot.index).await;
+                }
+                None => self.purge(snapshot.index).await,
+            }
+        }
+        // An error means that the engine has stopped, which is handled elsewhere.
+        let _ = self.inner.raft.trigger().snapshot().await;
+    }
+
+    /// The entry after which a follower needs the log, if that is before `upto`.
+    fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
+        let view = self.view();
+        let answering =
+            view.members.iter().filter(|it| it.answered_ago.is_some_and(|ago| ago < GIVE_UP_AFTER));
+        let needs = answering.filter_map(|member| {
+            let snapshot = self.peer(member.id)?.sent_snapshot(view.term)?;
+            Some(member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
+        });
+        needs.min().filter(|index| *index < upto)
+    }
+
+    async fn purge(&self, upto: LogIndex) {
+        if self.inner.log.last_purged().is_none_or(|last| last.index < upto) {
+            // An error means that the engine has stopped, which is handled elsewhere.
+            let _ = self.inner.raft.trigger().purge_log(upto).await;
+        }
+    }
+}

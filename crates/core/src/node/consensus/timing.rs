@@ -1,0 +1,276 @@
+//! Derives every deadline between members from the settings and the measured round trip.
+//!
+//! A deadline has two parts: a base, which covers a busy CPU and a lost packet, and a number of round trips.
+//! On a LAN the second part vanishes, so failover is as fast as the settings allow. With the defaults:
+//!
+//! ```text
+//! round trip     lease     turn of a rank    answer    silent connection
+//!     0 ms      350 ms          60 ms        0.7 s          1.5 s
+//!   300 ms      650 ms         660 ms        1.9 s          2.7 s
+//! ```
+//!
+//! The lease needs only one round trip, because heartbeats do not wait for each other
+//! (`network/heartbeat.rs`). Their distance is the same on any link, until TCP has to retransmit one.
+//!
+//! Pings measure the round trip to each member (`network/keep_alive.rs`). A deadline for one member uses
+//! that member's round trip, and a deadline of an election uses the longest one among the voters. Safety
+//! never depends on these times.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::config::Config;
+use crate::types::MemberId;
+
+use super::check_quorum::CheckQuorum;
+
+/// The round trip of a member that has not been measured: about the longest between two data centres.
+const ASSUMED_ROUND_TRIP: Duration = Duration::from_millis(300);
+/// A longer round trip is congestion and not distance, so it does not delay failover any further.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// The slowest link on which large messages still arrive in time: 1 Mbit/s.
+const MIN_BYTES_PER_SECOND: f64 = 125_000.0;
+/// The number of pings whose median is the round trip. One or two slow answers, such as those of a process
+/// that was paused, then have no effect.
+const SAMPLES: usize = 5;
+
+/// The measured round trips to the other members.
+pub struct Distances {
+    settings: Timing,
+    members: Mutex<BTreeMap<MemberId, Distance>>,
+}
+
+#[derive(Default)]
+struct Distance {
+    votes: bool,
+    /// The times of the latest pings, the oldest first.
+    samples: VecDeque<Duration>,
+    /// The median of `samples`.
+    round_trip: Option<Duration>,
+}
+
+impl Distances {
+    pub fn new(settings: Timing) -> Self {
+        Self { settings, members: Mutex::default() }
+    }
+
+    /// Sets the members that are measured, each with whether it votes.
+    pub fn set_members(&self, members: impl Iterator<Item = (MemberId, bool)>) {
+        let mut known = self.members.lock();
+        let keep = |(id, votes)| (id, Distance { votes, ..known.remove(&id).unwrap_or_default() });
+        *known = members.map(keep).collect();
+    }
+
+    /// Notes the time that a ping took. `None` forgets the round trip of a member that does not answer.
+    pub fn note(&self, member: MemberId, sample: Option<Duration>) {
+        let mut members = self.members.lock();
+        let Some(Distance { samples, round_trip, .. }) = members.get_mut(&member) else { return };
+        match sample {
+            Some(sample) => samples.push_back(sample),
+            None => samples.clear(),
+        }
+        if samples.len() > SAMPLES {
+            samples.pop_front();
+        }
+        let mut sorted: Vec<Duration> = samples.iter().copied().collect();
+        sorted.sort();
+        *round_trip = sorted.get(sorted.len().saturating_sub(1) / 2).copied();
+    }
+
+    pub fn round_trip(&self, member: MemberId) -> Option<Duration> {
+        self.members.lock().get(&member)?.round_trip
+    }
+
+    /// The longest round trip to a voter that answers.
+    pub fn farthest(&self) -> Option<Duration> {
+        self.members.lock().values().filter(|it| it.votes).filter_map(|it| it.round_trip).max()
+    }
+
+    /// The times for messages to one member.
+    pub fn timing_of(&self, member: MemberId) -> Timing {
+        self.settings.at(self.round_trip(member))
+    }
+
+    /// The times for everything that involves all voters.
+    pub fn timing(&self) -> Timing {
+        self.settings.at(Some(self.farthest().unwrap_or_default()))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    pub heartbeat: Duration,
+    pub election_timeout: Duration,
+    /// True if an operator has set the election timeout. Then it does not grow with the round trip.
+    pub is_fixed: bool,
+    pub round_trip: Duration,
+}
+
+impl From<&Config> for Timing {
+    /// The times for a node that has not been measured.
+    fn from(config: &Config) -> Self {
+        let Config { heartbeat, election_timeout, election_timeout_is_fixed: is_fixed, .. } = *config;
+        Self { heartbeat, election_timeout, is_fixed, round_trip: Duration::ZERO }.at(None)
+    }
+}
+
+impl Timing {
+    /// The times at a measured round trip, or at an assumed one. etcd's guide asks for an election timeout of
+    /// ten round trips, so a long timeout is a sign of a long way.
+    pub fn at(self, measured: Option<Duration>) -> Self {
+        let assumed = ASSUMED_ROUND_TRIP.max(self.election_timeout / 10).min(MAX_ROUND_TRIP);
+        Self { round_trip: measured.unwrap_or(assumed), ..self }
+    }
+
+    /// `base`, and this number of round trips.
+    pub fn allow(&self, base: Duration, round_trips: u32) -> Duration {
+        base + self.round_trip * round_trips
+    }
+
+    // ---- elections
+
+    /// The time for which a leader's message counts.
+    pub fn lease(&self) -> Duration {
+        self.election_timeout + self.lease_extension()
+    }
+
+    /// The time in which TCP retransmits a lost heartbeat.
+    pub(super) fn lease_extension(&self) -> Duration {
+        if self.is_fixed { Duration::ZERO } else { self.round_trip.min(MAX_ROUND_TRIP) }
+    }
+
+    /// The shortest random wait after the lease; the longest is the election timeout. The waits differ widely,
+    /// so that two candidates seldom split the votes. The engine requires a wait above the heartbeat interval.
+    pub(super) fn shortest_wait(&self) -> Duration {
+        (self.election_timeout * 3 / 10).max(self.heartbeat + Duration::from_millis(1))
+    }
+
+    /// The time between the turns of two ranks: a pre-vote and a vote, each with a sync on a loaded machine.
+    pub(super) fn step(&self) -> Duration {
+        self.allow(Duration::from_millis(60).max(self.heartbeat), 2)
+    }
+
+    /// The age of the engine's last acknowledgement by a quorum at which a leader no longer calls itself
+    /// leader. It includes no round trip, because `network/heartbeat.rs` has already allowed for that.
+    pub(super) fn quorum_timeout(&self) -> Duration {
+        self.election_timeout + self.shortest_wait()
+    }
+
+    /// The times of a leader without a quorum. Its followers give up after the lease and the longest random
+    /// wait, which is at most another lease. The rest is for the election.
+    pub(super) fn check_quorum(&self) -> CheckQuorum {
+        CheckQuorum {
+            quorum_timeout: self.quorum_timeout(),
+            silence: self.allow(self.lease() * 3, 3),
+            probe: self.allow(self.heartbeat * 2, 2),
+        }
+    }
+
+    /// The advice for an operator whose election timeout is too short for the measured round trip, because
+    /// one lost packet would cost the leader its lease.
+    pub fn advice(&self) -> Option<String> {
+        let enough = (self.round_trip * 2 + self.heartbeat * 4).as_millis().next_multiple_of(100);
+        (self.lease() < self.round_trip + self.heartbeat).then(|| {
+            format!(
+                "the round trip between members is {} ms, too long for an election timeout of {} ms: set ELECTION_TIMEOUT_MS={enough} on every node",
+                self.round_trip.as_millis(),
+                self.election_timeout.as_millis(),
+            )
+        })
+    }
+
+    // ---- messages
+
+    /// The time in which a live member answers a short message. The base is longer than the slowest sync of
+    /// a healthy disk, and the round trips cover two retransmissions.
+    pub fn answer(&self) -> Duration {
+        self.allow(Duration::from_millis(700).max(self.election_timeout), 4)
+    }
+
+    /// The time for a vote, which must reach the voter's disk first. It is at least that of an election
+    /// (`election/election_time.rs`), and the engine ignores answers to an election that is over.
+    pub(super) fn vote(&self) -> Duration {
+        self.allow(Duration::from_secs(10), 4)
+    }
+
+    /// The time in which a live voter answers a heartbeat that has not been sent yet. If writes are paused,
+    /// it also catches up in this time.
+    pub fn prompt(&self) -> Duration {
+        self.allow(Duration::from_millis(500), 3)
+    }
+
+    /// The time in which a leader is confirmed for a read, or replaced.
+    pub fn read_round(&self) -> Duration {
+        self.allow(Duration::from_secs(2), 6)
+    }
+
+    /// The time that a message of this size needs on the slowest supported link.
+    pub(super) fn transmission(bytes: u64) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND)
+    }
+
+    // ---- connections
+
+    /// The time without a received byte after which a connection with an unanswered ping is dead.
+    pub(super) fn silence(&self) -> Duration {
+        self.allow(Duration::from_millis(1500).max(self.election_timeout), 4)
+    }
+
+    /// The time for a new connection and its first call: a round trip each for TCP, TLS, the secret and the
+    /// call, and two to spare. The route may have changed, so a short measured round trip does not count.
+    pub fn handshake(&self) -> Duration {
+        Duration::from_millis(600) + self.round_trip.max(self.at(None).round_trip) * 6
+    }
+
+    /// The time for a call on a new connection whose receiver calls back before it answers, up to three times.
+    pub fn introduction(&self) -> Duration {
+        self.handshake() * 4
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    pub const DEFAULTS: Timing =
+        Timing { heartbeat: ms(50), election_timeout: ms(350), is_fixed: false, round_trip: Duration::ZERO };
+
+    #[test]
+    fn the_defaults_follow_the_round_trip() {
+        let row = |timing: Timing| [timing.lease(), timing.step(), timing.answer(), timing.silence()];
+        assert_eq!(row(DEFAULTS), [350, 60, 700, 1500].map(ms));
+        assert_eq!(row(DEFAULTS.at(Some(ms(300)))), [650, 660, 1900, 2700].map(ms));
+        assert_eq!(DEFAULTS.handshake(), DEFAULTS.at(None).handshake());
+        assert_eq!(DEFAULTS.at(Some(ms(900))).advice(), None);
+    }
+
+    #[test]
+    fn a_fixed_timeout_stays_and_the_advice_names_one_that_is_enough() {
+        let fixed = Timing { is_fixed: true, ..DEFAULTS };
+        assert_eq!(fixed.at(Some(ms(250))).advice(), None);
+        let far = fixed.at(Some(ms(320)));
+        assert_eq!(far.lease(), ms(350));
+        let advice = far.advice().expect("too short");
+        assert!(advice.contains("320 ms") && advice.contains("ELECTION_TIMEOUT_MS=900"), "{advice}");
+        assert_eq!(Timing { election_timeout: ms(900), ..far }.advice(), None);
+    }
+
+    #[test]
+    fn two_slow_pings_do_not_change_the_round_trip_but_three_do() {
+        let (distances, voter, learner) = (Distances::new(DEFAULTS), MemberId(2), MemberId(3));
+        distances.set_members([(voter, true), (learner, false)].into_iter());
+        [2, 1, 2, 1400, 900].into_iter().for_each(|sample| distances.note(voter, Some(ms(sample))));
+        distances.note(learner, Some(ms(250)));
+        assert_eq!((distances.farthest(), distances.round_trip(learner)), (Some(ms(2)), Some(ms(250))));
+        distances.note(voter, Some(ms(800)));
+        assert_eq!(distances.farthest(), Some(ms(800)));
+        distances.note(voter, None);
+        assert_eq!((distances.farthest(), distances.timing().lease()), (None, ms(350)));
+    }
+}

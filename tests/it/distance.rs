@@ -1,0 +1,136 @@
+//! Members that are far apart, or connected by a thin or faulty link. `tests/network/run` measures the same
+//! on a network of packets.
+
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::distr::{Alphanumeric, SampleString};
+use rand::rngs::SmallRng;
+
+use crate::support::{Certs, Cluster, Detoured, PATIENCE, Route, eventually};
+
+fn far(round_trip_ms: u64) -> Route {
+    Route { round_trip: Duration::from_millis(round_trip_ms), ..Route::default() }
+}
+
+async fn eventually_writes(cluster: &Cluster, i: usize) {
+    eventually(PATIENCE, || async {
+        let reply = cluster.put(i, "/key/a?forward=true", "1").await;
+        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
+    })
+    .await;
+}
+
+async fn eventually_says(cluster: &Cluster, i: usize, target: &str, text: &str) -> String {
+    eventually(PATIENCE, || async {
+        let reply = cluster.get(i, target).await.text();
+        if reply.contains(text) { Ok(reply) } else { Err(reply) }
+    })
+    .await
+}
+
+async fn elects_and_fails_over(policy: &str, first: usize) {
+    let secrets = tempfile::tempdir().expect("a directory");
+    let secret = secrets.path().join("secret");
+    std::fs::write(&secret, "s".repeat(40)).expect("written");
+    let env = [("ELECTION", policy), ("CLUSTER_SECRET_FILE", secret.to_str().expect("text"))];
+    let cluster = Cluster::new(3, &env).with_tls(Certs::make(), None);
+    let Detoured { cluster, .. } = &Detoured::start(cluster, far(300), None).await;
+    assert_eq!(cluster.wait_leader().await, first, "{policy}: the first leader");
+    eventually_writes(cluster, 1).await;
+
+    // A follower measures the other follower, too.
+    eventually(PATIENCE, || async {
+        let status = cluster.status(1).await?;
+        let round_trips = [0, 2].map(|i| status["members"][i]["roundTripMs"].as_f64());
+        let measured = round_trips.iter().all(|ms| ms.is_some_and(|ms| (300.0..600.0).contains(&ms)));
+        let lease_has_grown = status["electionTimeoutMs"].as_u64() >= Some(650);
+        if measured && lease_has_grown { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    eventually_says(cluster, 1, "/metrics", "bellwether_round_trip_seconds{member=\"node-3\"} 0.").await;
+
+    cluster.pause(first);
+    cluster.wait_leader_other_than(first).await;
+    eventually_writes(cluster, 1).await;
+    cluster.get(1, "/key/a?consistency=linearizable").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_settings_work_at_300_ms_with_tls_and_the_secret() {
+    tokio::join!(
+        elects_and_fails_over("raft", 0),
+        elects_and_fails_over("lowest-id", 0),
+        elects_and_fails_over("highest-id", 2),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
+    let Detoured { cluster, .. } = &Detoured::start(Cluster::new(3, &[]), far(320), Some(350)).await;
+    let ready = eventually_says(cluster, 1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
+    assert!(ready.contains("the round trip between members is"), "{ready}");
+    assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
+    eventually(PATIENCE, || async {
+        cluster.told(1, "set ELECTION_TIMEOUT_MS=").then_some(()).ok_or("nothing in the log".to_owned())
+    })
+    .await;
+}
+
+/// The writes during the transfer would push the entries after the snapshot out of the log several times.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
+    let env = [("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "10")];
+    let net = Detoured::start(Cluster::new(3, &env), Route::default(), Some(3000)).await;
+    let cluster = &net.cluster;
+    let leader = cluster.wait_leader().await;
+    let wiped = (leader + 1) % 3;
+    let mut rng = SmallRng::seed_from_u64(1);
+    for i in 0..40 {
+        let value = format!("\"{}\"", Alphanumeric.sample_string(&mut rng, 100_000));
+        cluster.put(leader, &format!("/key/large-{i}"), &value).await.expect(200);
+    }
+
+    cluster.kill9(wiped);
+    cluster.wipe(wiped);
+    net.detours[wiped].set(Route { bytes_per_second: Some(500e3), ..Route::default() });
+    let writing = async {
+        loop {
+            cluster.put(leader, "/key/small", "1").await.expect(200);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let catching_up = async {
+        net.start_node(wiped).await;
+        eventually_says(cluster, wiped, "/readyz", " s left").await;
+        eventually_says(cluster, leader, "/status", "\"secondsLeft\"").await;
+        eventually_says(cluster, wiped, "/status", "\"ready\":true").await;
+    };
+    tokio::select! { _ = writing => {}, () = catching_up => {} }
+
+    let log = |i| std::fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+    assert_eq!(log(leader).matches("sending a snapshot").count(), 1, "{}", log(leader));
+    assert!(log(leader).contains("MB/s"), "no progress in the log: {}", log(leader));
+    assert!(!log(wiped).contains("does not answer at"), "it looks for its former self: {}", log(wiped));
+    cluster.wait_equal_hashes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_large_packets_are_lost_is_replaced() {
+    // Under this policy, the node would take the leadership back if it did not decline it.
+    let cluster = Cluster::new(3, &[("ELECTION", "highest-id")]);
+    let Detoured { cluster, detours, .. } = &Detoured::start(cluster, Route::default(), Some(1000)).await;
+    let old = cluster.wait_leader().await;
+    cluster.put(old, "/key/a?ack=all", "1").await.expect(200);
+
+    let black_hole = Route { largest_packet_bytes: Some(4000), ..Route::default() };
+    (0..3).filter(|i| *i != old).for_each(|i| detours[i].set(black_hole));
+    let large = format!("\"{}\"", "x".repeat(20_000));
+    cluster.put(old, "/key/large?timeout=100ms", &large).await.expect(504);
+    let new = cluster.wait_leader_other_than(old).await;
+    eventually_writes(cluster, new).await;
+    eventually_says(cluster, old, "/readyz", "Check the MTU").await;
+
+    detours.iter().for_each(|detour| detour.set(Route::default()));
+    eventually_says(cluster, old, "/status", "\"role\":\"leader\"").await;
+}
