@@ -15,12 +15,13 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 use turmoil::Sim;
 
+use crate::environment::Environment;
 use crate::lab::Lab;
 use crate::operator::add_member;
 use crate::plan::{Fault, Plan, PowerCut, Sleep, Whom, ms};
 use crate::tally::Tally;
 use crate::trace;
-use crate::world::{SimClock, SimNet, sync_delay};
+use crate::world::{NodeNet, SimClock, sync_delay};
 
 const PORT: u16 = 4000;
 /// Small values, so that a history includes rotation, purges and snapshots.
@@ -35,7 +36,7 @@ const MAX_LAST_OPERATIONS: u64 = 24;
 /// is gone.
 const SHORTEST_OUTAGE: Duration = Duration::from_millis(20);
 /// The time after which the power is cut in any case, because an idle disk does no operations.
-const MAX_AGONY: Duration = Duration::from_millis(300);
+pub(crate) const MAX_AGONY: Duration = Duration::from_millis(300);
 /// This time for a node that joins. A leader needs about as long until it begins to fill the node.
 const JOIN_AGONY_MS: std::ops::Range<u64> = 1..150;
 /// The time for which a node that joins is down.
@@ -44,6 +45,8 @@ const JOIN_OUTAGE_MS: std::ops::Range<u64> = 1..1000;
 const SECOND_OUTAGE: f64 = 0.3;
 /// ... and for how long: often until the new node has been filled.
 const SECOND_OUTAGE_MS: std::ops::Range<u64> = 500..4000;
+/// The time by which a message may always be late, because of the scheduler.
+const MIN_JITTER: Duration = Duration::from_millis(4);
 /// Separates the random numbers of the disks from all others with the same seed.
 const DISK_SALT: u64 = 0xd15c;
 
@@ -56,8 +59,15 @@ pub fn authority(node: usize) -> String {
     format!("{}:{PORT}", host(node))
 }
 
+/// The node that has this address.
+pub fn node_at(authority: &str) -> Option<usize> {
+    authority.strip_prefix('n')?.split_once(':')?.0.parse::<usize>().ok()?.checked_sub(1)
+}
+
 /// One machine, with everything that survives the end of its process.
 struct Machine {
+    node: usize,
+    environment: Environment,
     disk: RefCell<FakeDisk>,
     /// The statistics of the disks that this machine has lost.
     lost_disks: RefCell<Vec<DiskStats>>,
@@ -143,6 +153,8 @@ impl<'a> Cluster<'a> {
         let nodes = plan.nodes();
         let machine = |node: usize| {
             Rc::new(Machine {
+                node,
+                environment: plan.environment.clone(),
                 disk: RefCell::default(),
                 lost_disks: RefCell::default(),
                 clock: SimClock::default(),
@@ -160,6 +172,13 @@ impl<'a> Cluster<'a> {
         for (node, machine) in machines.iter().enumerate() {
             let machine = machine.clone();
             sim.host(host(node), move || machine.clone().run());
+            for other in 0..node {
+                let latency = plan.environment.latency(node, other);
+                sim.set_link_latency(host(node), host(other), latency);
+                // Even on a LAN, messages of different connections overtake each other.
+                let late = latency.mul_f64(plan.environment.jitter).max(MIN_JITTER);
+                sim.set_link_max_message_latency(host(node), host(other), latency + late);
+            }
         }
         let mut cluster = Self {
             sim,
@@ -460,7 +479,7 @@ impl Machine {
         self.terminate.replace(terminate.clone());
         let disk = self.disk.borrow().clone();
         let world = World {
-            net: Arc::new(SimNet),
+            net: Arc::new(NodeNet::new(self.node, self.environment.clone())),
             disk: Arc::new(disk.clone()),
             etcd: None,
             clock: Arc::new(self.clock.clone()),

@@ -10,6 +10,7 @@ use bellwether::env::planted::Bug;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
+use crate::environment::{Environment, NEAR_MS};
 use crate::history::{self, Report};
 use crate::plan::{self, Fault, Plan, Removals, Sleep, Spoilt, Whom, ms, name, plan_rng};
 use crate::world::SyncTimes;
@@ -36,6 +37,7 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
         deadline: PATIENCE,
         settling: SETTLING,
         bug: (!sound).then_some(bug),
+        environment: Environment::draw(seed, NEAR_MS),
         ends: ms(12_000),
         ..Plan::default()
     };

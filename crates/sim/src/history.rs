@@ -16,10 +16,12 @@ use bellwether_check::{DEFAULT_STEPS, check};
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;
 
-use crate::cluster::{Cluster, Failures};
+use crate::cluster::{Cluster, Failures, host};
+use crate::environment::Environment;
 use crate::guests::Guests;
 use crate::judge::Observer;
 use crate::lab::Lab;
+use crate::liveness;
 use crate::operator;
 use crate::panics;
 use crate::plan::{Plan, Removals};
@@ -31,7 +33,7 @@ use crate::world::set_sync_times;
 
 /// The granularity of simulated time, and tokio's own.
 const TICK: Duration = Duration::from_millis(1);
-/// The latency in one direction. The range lets messages of different connections overtake each other.
+/// The latency of clients in one direction. The range lets messages of different connections overtake each other.
 const LATENCY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(8));
 /// Limit of segments in transit on a connection. Beyond it, turmoil drops the connection.
 const TCP_CAPACITY: usize = 1 << 16;
@@ -54,6 +56,7 @@ static STEPS: AtomicU64 = AtomicU64::new(0);
 pub struct Report {
     pub scenario: String,
     pub nodes: usize,
+    pub environment: Environment,
     pub seed: u64,
     pub seconds: u64,
     /// Empty if the history passed.
@@ -82,10 +85,11 @@ impl fmt::Display for Report {
         let Fingerprint { hash, events } = self.fingerprint;
         write!(
             f,
-            "{} seed {}, {} nodes: trace {hash:016x}, {events} events, {:.1} s, {} calls, {} writes acknowledged, {} terms, disk: {} syncs, {} writes lost, {} torn; {:?}",
+            "{} seed {}, {} nodes, {}: trace {hash:016x}, {events} events, {:.1} s, {} calls, {} writes acknowledged, {} terms, disk: {} syncs, {} writes lost, {} torn; {:?}",
             self.scenario,
             self.seed,
             self.nodes,
+            self.environment,
             self.simulated.as_secs_f64(),
             self.operations,
             self.acknowledged,
@@ -174,6 +178,16 @@ fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
     {
         failures.borrow_mut().push(format!("no write was acknowledged between {from:?} and the end"));
     }
+    if let Some((node, until)) = plan.leads {
+        let leaders = trace::leaders().first_seen;
+        let early: Vec<&String> =
+            leaders.iter().filter(|(at, _)| *at < until).map(|(_, host)| host).collect();
+        if early != [&host(node)] {
+            let why =
+                format!("{} alone should have been elected before {until:?}, not {early:?}", host(node));
+            failures.borrow_mut().push(why);
+        }
+    }
     if workload.acknowledged() == 0 {
         failures.borrow_mut().push("no write was ever acknowledged".to_owned());
     }
@@ -196,6 +210,7 @@ fn report(plan: &Plan, workload: &Workload, failures: Vec<String>, rest: Rest) -
     Report {
         scenario: plan.scenario.clone(),
         nodes: plan.nodes(),
+        environment: plan.environment.clone(),
         seed: plan.seed,
         seconds: plan.ends.as_secs(),
         failures,
@@ -218,7 +233,7 @@ fn carry_out(
     tally: &Tally,
     rest: &RefCell<Rest>,
 ) -> Result<(), String> {
-    set_sync_times(plan.syncs.clone());
+    set_sync_times(plan.syncs.clone(), plan.environment.quick_sync_ms);
     let mut sim = simulation(plan);
     for id in 0..plan.clients {
         let client = workload.clone().client(plan.seed, id);
@@ -239,6 +254,14 @@ fn carry_out(
         observer.await;
         Ok(())
     });
+    for (i, commits) in plan.commits.iter().enumerate() {
+        let (check, failures) = (liveness::check(*commits, plan.nodes()), failures.clone());
+        sim.client(format!("liveness{i}"), async move {
+            let failure = check.await.err();
+            failures.borrow_mut().extend(failure);
+            Ok(())
+        });
+    }
     if plan.users {
         let guests = Rc::new(Guests::new(plan, workload.clone(), failures.clone(), tally.clone()));
         let (host, guest) = (guests.clone().host(), guests.guest());

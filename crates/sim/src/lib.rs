@@ -2,6 +2,7 @@
 //!
 //! - A [`plan`] says which faults happen to the cluster, and when. A [`history`] runs the plan on a
 //!   [`cluster`] of machines.
+//! - The [`environment`] is its network and its disks, and [`liveness`] bounds the time until a majority commits.
 //! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`judge`]
 //!   observes the nodes.
 //! - The permissions of [`guests`] come and go, and the [`operator`] adds and removes members.
@@ -20,12 +21,14 @@ compile_error!(
 
 pub mod cluster;
 pub mod drills;
+pub mod environment;
 pub mod facts;
 pub mod guests;
 pub mod history;
 pub mod http;
 pub mod judge;
 pub mod lab;
+pub mod liveness;
 mod operator;
 mod panics;
 pub mod plan;

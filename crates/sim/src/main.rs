@@ -43,6 +43,8 @@ enum Scenario {
     Campaign,
     /// A campaign on disks that report syncs that did not happen. It should fail
     LyingDisks,
+    /// A calm cluster that loses its leader, and must replace it in time
+    Outage,
     /// A disturbed first start
     Founding {
         #[arg(long, value_enum)]
@@ -77,6 +79,7 @@ impl Scenario {
         match *self {
             Scenario::Campaign | Scenario::Bugs => plan::campaign(seed, length),
             Scenario::LyingDisks => plan::lying_campaign(seed, length),
+            Scenario::Outage => plan::outage(seed),
             Scenario::Founding { kind } => plan::founding(seed, kind),
             Scenario::PowerCut { node, after, wipe } => plan::founding_power_cut(seed, node, after, wipe),
             Scenario::Drill { bug, sound } => drills::plan(seed, bug, sound),

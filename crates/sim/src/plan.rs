@@ -8,6 +8,9 @@ use clap::ValueEnum;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::cluster::MAX_AGONY;
+use crate::environment::{ANY_NETWORK_MS, Environment};
+use crate::liveness::Commits;
 use crate::world::SyncTimes;
 
 /// The number of nodes in plans that disturb the founding at exact steps. Other plans draw the number.
@@ -21,6 +24,8 @@ const LATE_NODES: usize = 2;
 const PLAN_SALT: u64 = 0x000f_a017;
 /// The time without faults at the start of a campaign, because other plans disturb the founding.
 const QUIET_START: Duration = Duration::from_millis(2500);
+/// The round trips that the founding takes in addition: five questions on new connections, and an election.
+const FOUNDING_ROUND_TRIPS: u32 = 25;
 /// The time that clients give a server: an election, and a little more.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
 /// The time between the last healing and a whole cluster. A wiped node is filled and promoted in this time,
@@ -156,6 +161,11 @@ pub struct Plan {
     pub removals: Removals,
     /// A majority must acknowledge a write between this time and the end, despite all faults.
     pub serves_from: Option<Duration>,
+    /// The moments from which a majority is connected, each with the time in which it must commit.
+    pub commits: Vec<Commits>,
+    /// This node wins the first election, and there is no other one before this time.
+    pub leads: Option<(usize, Duration)>,
+    pub environment: Environment,
     pub syncs: SyncTimes,
     pub faults: Vec<(Duration, Fault)>,
     pub power_cut: Option<PowerCut>,
@@ -177,6 +187,40 @@ impl Plan {
     pub fn founders(&self) -> usize {
         self.nodes() - self.late_nodes
     }
+
+    /// A plan without nodes and faults, on the network that belongs to the seed.
+    fn on_any_network(seed: u64) -> Self {
+        let environment = Environment::draw(seed, ANY_NETWORK_MS);
+        Plan {
+            seed,
+            deadline: PATIENCE + environment.round_trip() * 2,
+            settling: SETTLING,
+            environment,
+            ..Plan::default()
+        }
+    }
+
+    /// `base`, and this number of the longest round trips.
+    fn allow(&self, base: Duration, round_trips: u32) -> Duration {
+        base + self.environment.round_trip() * round_trips
+    }
+
+    /// Demands a commit within `base` and this number of round trips after `from`.
+    fn must_commit(&mut self, from: Duration, base: Duration, round_trips: u32) {
+        let attempt = self.allow(ms(500 + 2 * self.usual_sync_ms()), 2);
+        self.commits.push(Commits { from, within: self.allow(base, round_trips), attempt });
+    }
+
+    /// Demands a commit after everything is healed. A node may still sleep then, and all nodes may have to
+    /// start, finish the founding, and elect a leader.
+    fn must_recover(mut self) -> Self {
+        self.must_commit(self.ends, ms(SLEEP_MS.end + 4000 + 30 * self.usual_sync_ms()), 40);
+        self
+    }
+
+    fn usual_sync_ms(&self) -> u64 {
+        if self.syncs.slow_odds == 1 { *self.syncs.slow_ms.end() } else { self.environment.quick_sync_ms }
+    }
 }
 
 pub(crate) fn plan_rng(seed: u64) -> SmallRng {
@@ -192,24 +236,21 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
     let mut rng = plan_rng(seed);
     let nodes = SIZES[rng.random_range(0..SIZES.len())];
     let mut plan = Plan {
-        seed,
         scenario: "campaign".to_owned(),
         starts: vec![Duration::ZERO; nodes],
         lab: rng.random_bool(0.5),
         election: ["raft", "raft", "lowest-id", "highest-id"][rng.random_range(0..4)],
         clients: 4,
         watchers: 2,
-        deadline: PATIENCE,
-        settling: SETTLING,
         ends: length,
-        ..Plan::default()
+        ..Plan::on_any_network(seed)
     };
     for node in 0..nodes {
         let skew = rng.random_range(-MAX_SKEW_MS..MAX_SKEW_MS);
         plan.faults.push((ms(1), Fault::Skew(Whom::Node(node), skew)));
     }
     let mut may_wipe = rng.random_bool(0.5);
-    let mut at = QUIET_START;
+    let mut at = plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS);
     while at < length {
         let fault = random_fault(&mut rng, nodes, plan.lab, &mut may_wipe);
         plan.faults.push((at, fault));
@@ -243,7 +284,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         plan.starts.extend((0..LATE_NODES).map(|_| early(&mut rng, length)));
     }
     plan.interrupts_joins = rng.random_bool(0.7);
-    plan
+    plan.must_recover()
 }
 
 /// A time in the first half of a campaign, after the quiet start.
@@ -255,7 +296,8 @@ fn early(rng: &mut SmallRng, length: Duration) -> Duration {
 pub fn lying_campaign(seed: u64, length: Duration) -> Plan {
     let mut plan = campaign(seed, length);
     plan.scenario = "lying-disks".to_owned();
-    plan.faults.insert(plan.founders(), (QUIET_START, Fault::Lie(Whom::All)));
+    plan.faults.push((plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS), Fault::Lie(Whom::All)));
+    plan.faults.sort_by_key(|(at, _)| *at);
     plan
 }
 
@@ -336,20 +378,18 @@ impl Founding {
 pub fn founding(seed: u64, kind: Founding) -> Plan {
     let mut rng = plan_rng(seed);
     let mut plan = Plan {
-        seed,
         scenario: format!("founding --kind {}", name(kind)),
         election: ["raft", "lowest-id", "highest-id"][rng.random_range(0..3)],
         clients: 1,
-        deadline: PATIENCE,
-        settling: SETTLING,
         ends: ms(12_000),
-        ..Plan::default()
+        ..Plan::on_any_network(seed)
     };
     let spread = [1, 300, 3000][rng.random_range(0..3)];
     let nodes = SIZES[rng.random_range(0..SIZES.len())];
     plan.starts = (0..nodes).map(|_| ms(rng.random_range(0..spread))).collect();
     let someone = rng.random_range(0..nodes);
-    let moment = ms(rng.random_range(0..1500 + spread));
+    let founded_ms = plan.allow(ms(1500), FOUNDING_ROUND_TRIPS).as_millis() as u64;
+    let moment = ms(rng.random_range(0..founded_ms + spread));
     let down_for = ms(rng.random_range(1..3000));
     match kind {
         Founding::Order => {
@@ -395,7 +435,8 @@ pub fn founding(seed: u64, kind: Founding) -> Plan {
             plan.ends = ms(20_000);
         }
     }
-    plan
+    plan.ends = plan.allow(plan.ends, FOUNDING_ROUND_TRIPS);
+    plan.must_recover()
 }
 
 /// A first start during which the power of one node is cut after exactly this number of calls that change its
@@ -404,17 +445,39 @@ pub fn founding_power_cut(seed: u64, node: usize, after_operations: u64, wipe: b
     let mut rng = plan_rng(seed);
     let wiped = if wipe { " --wipe" } else { "" };
     Plan {
-        seed,
         scenario: format!("power-cut --node {node} --after {after_operations}{wiped}"),
         starts: (0..NODES).map(|_| ms(rng.random_range(0..300))).collect(),
         election: "raft",
         clients: 1,
-        deadline: PATIENCE,
-        settling: SETTLING,
         power_cut: Some(PowerCut { node, after_operations, wipe, down_for: ms(rng.random_range(1..2000)) }),
         ends: ms(12_000),
-        ..Plan::default()
+        ..Plan::on_any_network(seed)
     }
+    .must_recover()
+}
+
+/// A cluster that runs undisturbed for a while, and then loses its leader until the end. The first rank must
+/// lead it until then, and the other nodes must replace that leader in time.
+pub fn outage(seed: u64) -> Plan {
+    let mut rng = plan_rng(seed);
+    let nodes = SIZES[rng.random_range(0..SIZES.len())];
+    let mut plan = Plan {
+        scenario: "outage".to_owned(),
+        starts: (0..nodes).map(|_| ms(rng.random_range(0..500))).collect(),
+        election: ["raft", "lowest-id", "highest-id"][rng.random_range(0..3)],
+        clients: 4,
+        ..Plan::on_any_network(seed)
+    };
+    let at = plan.allow(QUIET_START + ms(5000), FOUNDING_ROUND_TRIPS);
+    plan.leads = Some((if plan.election == "highest-id" { nodes - 1 } else { 0 }, at));
+    // The lease, the longest random wait, and a second election. A deaf leader must first fall silent.
+    plan.must_commit(at + MAX_AGONY, ms(2000), 12);
+    plan.ends = at + MAX_AGONY + plan.commits[0].within;
+    let sleep = Sleep { ms: (plan.ends - at).as_millis() as u64, clock_goes_on: true };
+    let faults = [Fault::Partition, Fault::Hold, Fault::Mute, Fault::Deaf, Fault::Crash, Fault::Stop];
+    let fault = faults.get(rng.random_range(0..=faults.len()));
+    plan.faults.push((at, fault.map_or(Fault::Pause(Whom::Leader, sleep), |fault| fault(Whom::Leader))));
+    plan
 }
 
 /// The name of the value on the command line.

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::path::Path;
+use std::time::Duration;
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id};
@@ -47,6 +48,8 @@ struct Trace {
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
     pub by_term: BTreeMap<u64, BTreeSet<String>>,
+    /// The time at which each leader of `by_term` first reported itself.
+    pub first_seen: Vec<(Duration, String)>,
     /// The last node that reported itself as the leader.
     pub last: Option<String>,
 }
@@ -54,7 +57,9 @@ pub struct Leaders {
 impl Leaders {
     fn note(&mut self, term: u64, host: &str) {
         assert!(!host.is_empty(), "somebody leads term {term}, and faults would not find it");
-        self.by_term.entry(term).or_default().insert(host.to_owned());
+        if self.by_term.entry(term).or_default().insert(host.to_owned()) {
+            self.first_seen.push((turmoil::sim_elapsed().unwrap_or_default(), host.to_owned()));
+        }
         self.last = Some(host.to_owned());
     }
 }

@@ -8,15 +8,19 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bellwether::env::net::{BoxFuture, BoxStream, Listener, Stream};
+use bellwether::env::net::{BoxFuture, BoxStream, Listener, MEMBER_PREFACE, Stream};
 use bellwether::env::random::rng;
 use bellwether::env::{Clock, Net};
+use parking_lot::Mutex;
 use rand::RngExt;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, Sleep};
 
+use crate::cluster::node_at;
+use crate::environment::Environment;
 use crate::trace;
 
 /// The wall-clock time at which every history begins, in milliseconds since the epoch.
@@ -24,8 +28,8 @@ const EPOCH_MS: i64 = 1_800_000_000_000;
 /// The longest time until a connection is refused. If refusals took no time, a loop that reconnects could run
 /// forever without any simulated time passing.
 const MAX_REFUSAL_MS: u64 = 60;
-/// The longest time of a quick sync.
-const QUICK_SYNC_MS: u64 = 3;
+/// The most bytes that a node sends on one connection before its other connections get a turn.
+const BURST_BYTES: usize = 4096;
 
 /// TCP on top of turmoil. Hosts are addressed by name.
 pub struct SimNet;
@@ -99,6 +103,103 @@ impl Net for SimNet {
     }
 }
 
+/// The network of a node. Its connections to other members have a handshake, and share its bandwidth.
+pub struct NodeNet {
+    node: usize,
+    environment: Environment,
+    /// The time at which the node's link has sent everything so far.
+    free_at: Arc<Mutex<Instant>>,
+}
+
+impl NodeNet {
+    pub fn new(node: usize, environment: Environment) -> Self {
+        Self { node, environment, free_at: Arc::new(Mutex::new(Instant::now())) }
+    }
+}
+
+impl Net for NodeNet {
+    fn bind<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        SimNet.bind(host, port)
+    }
+
+    fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            let connected = SimNet.connect(authority).await;
+            // turmoil delays only the first half of TCP's handshake.
+            tokio::time::sleep(self.latency_to(authority)).await;
+            connected
+        })
+    }
+
+    fn connect_as_member<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async move {
+            let mut stream = self.connect(authority).await?;
+            stream.write_all(MEMBER_PREFACE).await?;
+            tokio::time::sleep(self.latency_to(authority) * 2 * self.environment.handshake_round_trips).await;
+            let (free_at, bytes_per_second) = (self.free_at.clone(), self.environment.bytes_per_second);
+            Ok(Box::new(Throttled { stream, free_at, bytes_per_second, busy: None }) as BoxStream)
+        })
+    }
+}
+
+impl NodeNet {
+    fn latency_to(&self, authority: &str) -> Duration {
+        let other = node_at(authority).filter(|other| *other != self.node);
+        other.map_or(Duration::ZERO, |other| self.environment.latency(self.node, other))
+    }
+}
+
+/// A stream whose next write waits until the link has sent its previous one.
+struct Throttled {
+    stream: BoxStream,
+    free_at: Arc<Mutex<Instant>>,
+    bytes_per_second: f64,
+    busy: Option<Pin<Box<Sleep>>>,
+}
+
+impl Stream for Throttled {
+    fn adopt(self: Box<Self>) -> io::Result<BoxStream> {
+        Ok(self)
+    }
+}
+
+impl AsyncRead for Throttled {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Throttled {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if let Some(busy) = &mut self.busy {
+            ready!(busy.as_mut().poll(cx));
+        }
+        let bytes = ready!(Pin::new(&mut self.stream).poll_write(cx, &buf[..buf.len().min(BURST_BYTES)]))?;
+        let now = Instant::now();
+        let free_at = {
+            let mut free_at = self.free_at.lock();
+            *free_at = free_at.max(now) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+            *free_at
+        };
+        // A sleep lasts a whole tick at least.
+        let is_busy = free_at - now >= Duration::from_millis(1);
+        self.busy = is_busy.then(|| Box::pin(tokio::time::sleep_until(free_at)));
+        Poll::Ready(Ok(bytes))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
 /// The simulated time, plus the error of this node's clock.
 #[derive(Clone, Default)]
 pub struct SimClock {
@@ -136,20 +237,21 @@ impl Default for SyncTimes {
 }
 
 thread_local! {
-    static SYNC_TIMES: RefCell<SyncTimes> = RefCell::default();
+    /// The slow syncs, and the longest time of a quick one in milliseconds.
+    static SYNC_TIMES: RefCell<(SyncTimes, u64)> = RefCell::default();
 }
 
 /// Sets the times of all disks in this thread's simulation.
-pub fn set_sync_times(times: SyncTimes) {
-    SYNC_TIMES.set(times);
+pub fn set_sync_times(times: SyncTimes, quick_ms: u64) {
+    SYNC_TIMES.set((times, quick_ms));
 }
 
 /// The time that the next batch of a disk worker takes.
 pub fn sync_delay() -> Duration {
     let mut rng = rng();
-    let ms = SYNC_TIMES.with_borrow(|times| match rng.random_range(0..times.slow_odds) {
+    let ms = SYNC_TIMES.with_borrow(|(times, quick_ms)| match rng.random_range(0..times.slow_odds) {
         0 => rng.random_range(times.slow_ms.clone()),
-        _ => rng.random_range(0..=QUICK_SYNC_MS),
+        _ => rng.random_range(0..=*quick_ms),
     });
     Duration::from_millis(ms)
 }

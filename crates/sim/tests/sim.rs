@@ -36,10 +36,16 @@ fn fired(reports: &[Report]) -> BTreeMap<&'static str, u64> {
     sum
 }
 
+/// The first outage whose nodes are as far apart as they may be.
+fn far_outage() -> Plan {
+    let is_far = |plan: &Plan| plan.environment.round_trip() >= Duration::from_millis(299);
+    (1..).map(plan::outage).find(is_far).expect("a tenth of the seeds")
+}
+
 #[test]
 fn some_histories_pass() {
     let campaigns = (1..=2).map(|seed| plan::campaign(seed, CAMPAIGN));
-    let plans = campaigns.chain([plan::founding(1, Founding::Kill)]);
+    let plans = campaigns.chain([plan::founding(1, Founding::Kill), far_outage()]);
     check_page(&plans.flat_map(|plan| pass(plan).files).collect());
 }
 
@@ -114,6 +120,16 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
     let lost: u64 = reports.iter().map(|report| report.disk.lost_writes).sum();
     let torn: u64 = reports.iter().map(|report| report.disk.torn_writes).sum();
     assert!(lost > 0 && torn > 0, "the crashes cost nothing: {lost} writes lost, {torn} torn");
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+fn the_first_rank_leads_and_is_replaced_in_time_on_any_network() {
+    let round_trips: Vec<Duration> =
+        (1..=60).map(|seed| pass(plan::outage(seed)).environment.round_trip()).collect();
+    for range_ms in [0..1, 1..10, 10..100, 100..301] {
+        assert!(round_trips.iter().any(|it| range_ms.contains(&it.as_millis())), "none in {range_ms:?} ms");
+    }
 }
 
 /// The counter-test: without durable syncs, the same histories must not pass.
