@@ -1,0 +1,101 @@
+"""Three hosts in network namespaces, and the network between them.
+
+Each host has a TUN device. A relay process moves the packets between these devices, and delays or drops them, so the
+kernel's own TCP meets the round trip. The test reaches each host over a second link without delay.
+"""
+
+import fcntl
+import heapq
+import itertools
+import multiprocessing
+import os
+import random
+import select
+import struct
+import subprocess
+import time
+
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+MTU = 1500
+numbers = itertools.count(1)
+
+
+def run(*command):
+    subprocess.run([str(word) for word in command], check=True)
+
+
+def relay(devices, one_way, jitter, largest):
+    """Packets of one direction keep their order, as they do in the queue of a router."""
+    queue, last, order, rng = [], {}, itertools.count(), random.Random(1)
+    while True:
+        wait = max(0, queue[0][0] - time.monotonic()) if queue else None
+        for device in select.select(devices, [], [], wait)[0]:
+            packet, source = os.read(device, MTU), devices.index(device)
+            target = packet[19] - 1
+            if packet[0] >> 4 != 4 or target not in range(len(devices)):
+                continue
+            if len(packet) > min(largest[source], largest[target]):
+                continue
+            due = time.monotonic() + one_way * (1 + rng.uniform(-jitter.value, jitter.value))
+            last[source, target] = due = max(due, last.get((source, target), 0))
+            heapq.heappush(queue, (due, next(order), target, packet))
+        while queue and queue[0][0] <= time.monotonic():
+            _, _, target, packet = heapq.heappop(queue)
+            os.write(devices[target], packet)
+
+
+class Hosts:
+    def __init__(self, round_trip_ms):
+        self.number = next(numbers)
+        self.jitter = multiprocessing.RawValue("d", 0)
+        self.largest = multiprocessing.RawArray("i", [MTU] * 3)
+        self.holders = [subprocess.Popen(["unshare", "--net", "sleep", "infinity"]) for _ in range(3)]
+        self.devices = [self.connect(i) for i in range(3)]
+        arguments = (self.devices, round_trip_ms / 2000, self.jitter, self.largest)
+        self.relay = multiprocessing.get_context("fork").Process(target=relay, args=arguments, daemon=True)
+        self.relay.start()
+
+    def connect(self, i):
+        pid, name = self.holders[i].pid, f"h{self.number}n{i}"
+        while os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):
+            time.sleep(0.01)
+        device = os.open("/dev/net/tun", os.O_RDWR)
+        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH", f"{name}t".encode(), IFF_TUN | IFF_NO_PI))
+        run("ip", "link", "set", f"{name}t", "netns", pid, "name", "wan", "txqueuelen", 5000)
+        run("ip", "link", "add", name, "type", "veth", "peer", "name", "near", "netns", pid)
+        run("ip", "address", "add", f"10.{self.number}.{i + 1}.1/24", "dev", name)
+        run("ip", "link", "set", name, "up")
+        for link, address in (("wan", self.far(i)), ("near", self.near(i))):
+            run(*self.inside(i), "ip", "address", "add", f"{address}/24", "dev", link)
+        for link in ("lo", "wan", "near"):
+            run(*self.inside(i), "ip", "link", "set", link, "up")
+        return device
+
+    def inside(self, i):
+        """The words before a command that runs on this host."""
+        return ["nsenter", f"--net=/proc/{self.holders[i].pid}/ns/net"]
+
+    def far(self, i):
+        """The address for the other hosts."""
+        return f"10.0.0.{i + 1}"
+
+    def near(self, i):
+        """The address for the test."""
+        return f"10.{self.number}.{i + 1}.2"
+
+    def drop_larger_than(self, i, size):
+        """Drops the larger packets from and to a host. 0 cuts it off."""
+        self.largest[i] = size
+
+    def limit(self, bytes_per_second):
+        for i in range(3):
+            limits = ["rate", f"{bytes_per_second * 8:.0f}bit", "burst", "64kb", "latency", "400ms"]
+            run(*self.inside(i), "tc", "qdisc", "replace", "dev", "wan", "root", "tbf", *limits)
+
+    def close(self):
+        self.relay.kill()
+        for holder in self.holders:
+            holder.kill()
+            holder.wait()
+        for device in self.devices:
+            os.close(device)
