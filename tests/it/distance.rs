@@ -115,6 +115,28 @@ async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
     cluster.wait_equal_hashes().await;
 }
 
+/// The two near members commit hundreds of entries in each round trip to the third.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_member_is_replaced_and_leads_again_under_load() {
+    let cluster = Cluster::new(3, &[("ELECTION", "highest-id")]);
+    let net = Detoured::start(cluster, Route::default(), Some(3000)).await;
+    let cluster = &net.cluster;
+    let wiped = cluster.wait_leader().await;
+    cluster.kill9(wiped);
+    cluster.wipe(wiped);
+    net.detours[wiped].set(far(300));
+    let leader = cluster.wait_leader_other_than(wiped).await;
+
+    let write = async |_| loop {
+        cluster.put(leader, "/key/a?forward=true", "1").await;
+    };
+    let catching_up = async {
+        net.start_node(wiped).await;
+        eventually_says(cluster, wiped, "/status", "\"role\":\"leader\"").await;
+    };
+    tokio::select! { _ = futures::future::join_all((0..4).map(write)) => {}, () = catching_up => {} }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_large_packets_are_lost_is_replaced() {
     // Under this policy, the node would take the leadership back if it did not decline it.

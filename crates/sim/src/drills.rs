@@ -70,7 +70,11 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
                 (0..2).flat_map(apart).collect()
             });
         }
-        Bug::ConditionJudgedEarly | Bug::ReadIndexIsApplied => {}
+        Bug::ConditionJudgedEarly => {}
+        Bug::ReadIndexIsApplied => {
+            // Now and then, the leader takes far longer to apply an entry than its followers.
+            plan.syncs = SyncTimes { slow_odds: 8, slow_ms: 30..=60 };
+        }
         Bug::ReadJoinsEarlierRound | Bug::RightsJudgedEarly => {
             // Late messages make the rounds long and the followers slow.
             (plan.lab, plan.users) = (true, bug == Bug::RightsJudgedEarly);

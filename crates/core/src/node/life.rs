@@ -115,6 +115,7 @@ impl Node {
             uses_tls: world.security.tls.is_some(),
             identity: Mutex::new(identity),
             acquaintances: Mutex::default(),
+            hello_times: Default::default(),
         });
         let shared = Shared {
             faults,

@@ -17,6 +17,7 @@ mod fitness;
 mod following;
 mod large_packets;
 mod leader_contact;
+mod log_ends;
 mod log_store;
 mod members;
 pub mod network;
@@ -63,6 +64,7 @@ use self::detector::Detector;
 use self::events::{EventKind, Events};
 pub use self::large_packets::LARGE_PACKETS_LOST;
 use self::leader_contact::LeaderContact;
+use self::log_ends::LogEnds;
 use self::log_store::LogStore;
 use self::network::addresses::Addresses;
 use self::network::client::NetworkFactory;
@@ -139,6 +141,7 @@ struct Inner {
     started: Instant,
     draining: Arc<AtomicBool>,
     tie_break: TieBreak,
+    log_ends: Mutex<LogEnds>,
     /// The snapshot that this node receives.
     receiving: ProgressSlot,
     /// See [`LogStore::vote_ms`].
@@ -227,6 +230,7 @@ impl Consensus {
             started: Instant::now(),
             draining: Arc::default(),
             tie_break,
+            log_ends: Mutex::default(),
             receiving: ProgressSlot::default(),
             vote_ms,
             disk_progress: Arc::new(Mutex::new(DiskProgress::new())),
@@ -261,10 +265,10 @@ impl Consensus {
             me: inner.options.me,
             policy: inner.options.policy,
             draining: inner.draining.clone(),
-            restrictions: inner.pool.restrictions().clone(),
             disk_progress: inner.disk_progress.clone(),
             tie_break: inner.tie_break.clone(),
             receiving: inner.receiving.clone(),
+            pool: inner.pool.clone(),
             missing: inner.missing.clone(),
         }
     }
@@ -406,6 +410,7 @@ impl Consensus {
         let peer = (id != self.inner.options.me).then(|| self.inner.pool.peer(id, member));
         let follower = peer.as_ref().filter(|_| metrics.state == ServerState::Leader);
         let snapshot = peer.as_ref().map_or(&self.inner.receiving, |peer| peer.snapshot_progress()).get();
+        let round_trip = self.inner.pool.distances().round_trip(id);
         let url = self.addresses().find(id, &member.url);
         MemberView {
             id,
@@ -417,7 +422,8 @@ impl Consensus {
             voter: metrics.membership_config.membership().voter_ids().any(|voter| voter == id.0),
             matched: matched.map(|id| id.index),
             answered_ago: follower.and_then(|peer| peer.followed_ago(metrics.current_term)),
-            round_trip: self.inner.pool.distances().round_trip(id),
+            due: self.inner.log_ends.lock().due(metrics.last_log_index, round_trip.unwrap_or_default()),
+            round_trip,
             snapshot,
             unreachable: peer.as_ref().is_some_and(|peer| peer.is_silent()),
             draining: peer.is_some_and(|peer| peer.is_draining()),
@@ -479,8 +485,9 @@ impl Consensus {
 
     /// Notes that this node leads. If it loses the leadership, it then remembers itself as the last leader,
     /// and not the leader before it.
-    fn note_leading(&self) {
+    fn note_leading(&self, last_log: Option<LogIndex>) {
         self.inner.leader_contact.note(&self.inner.raft.metrics().borrow_watched().vote);
+        self.inner.log_ends.lock().note(last_log);
     }
 
     /// Silences this leader, or lets it send again. `unanswered` is the time since a quorum last answered.

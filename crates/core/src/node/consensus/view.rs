@@ -22,6 +22,8 @@ pub struct MemberView {
     pub voter: bool,
     /// On the leader: the last entry that the member is known to have.
     pub matched: Option<LogIndex>,
+    /// On the leader: the last entry that the member should have by now, given its round trip.
+    pub due: Option<LogIndex>,
     /// On the leader: the time since the member last answered.
     pub answered_ago: Option<Duration>,
     /// `None` for this node, and for a member that does not answer pings.
@@ -84,6 +86,7 @@ impl Default for MemberView {
             voter,
             matched,
             answered_ago,
+            due: None,
             round_trip: None,
             snapshot: None,
             unreachable,

@@ -260,7 +260,7 @@ impl Members {
                 if member.voter || member.aim != Aim::Learn {
                     return Err(unfit(Unfit::NotALearner, format!("{} is not a learner", member.name)));
                 }
-                if !has_nearly_all(consensus, &view, member) {
+                if !has_nearly_all(consensus, member) {
                     let why = format!("{} is not up to date, or does not answer", member.name);
                     return Err(unfit(Unfit::NotCaughtUp, why));
                 }
@@ -305,8 +305,7 @@ impl Members {
             Aim::Vote | Aim::Replace(_) => true,
         };
         let learners = view.members.iter().filter(|member| !member.voter);
-        let Some(ready) =
-            learners.filter(wants_to_vote).find(|learner| has_nearly_all(consensus, &view, learner))
+        let Some(ready) = learners.filter(wants_to_vote).find(|learner| has_nearly_all(consensus, learner))
         else {
             return consensus.adopt_addresses().await;
         };
@@ -427,9 +426,9 @@ async fn majority_answers(
     Err(unfit(Unfit::QuorumAtRisk, why))
 }
 
-fn has_nearly_all(consensus: &Consensus, view: &View, learner: &MemberView) -> bool {
-    let last = view.last_log.unwrap_or_default();
-    answers(consensus, learner) && learner.matched.is_some_and(|matched| matched + NEARLY_ALL >= last)
+fn has_nearly_all(consensus: &Consensus, learner: &MemberView) -> bool {
+    let due = learner.due.unwrap_or_default();
+    answers(consensus, learner) && learner.matched.is_some_and(|matched| matched + NEARLY_ALL >= due)
 }
 
 /// Members that don't answer this leader, since when, and whether the log has said so.

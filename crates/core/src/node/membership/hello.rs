@@ -21,6 +21,7 @@ use crate::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
 
 use super::bootstrap::decide::{Acquaintance, Answer, Begun};
 use super::bootstrap::founding::{Founder, FoundingSet};
+use super::hello_times::HelloTimes;
 use super::identity::Identity;
 use super::invalid;
 
@@ -109,6 +110,7 @@ pub struct LocalNode {
     pub identity: Mutex<Identity>,
     /// The nodes that answered at the URLs in `PEERS`.
     pub acquaintances: Mutex<Vec<Acquaintance>>,
+    pub hello_times: HelloTimes,
 }
 
 impl LocalNode {
@@ -118,8 +120,9 @@ impl LocalNode {
     }
 
     /// Connects for a single call.
-    pub async fn dial(&self, url: &str) -> Result<Client, tonic::transport::Error> {
-        dial(&self.net, url, self.timing()).await
+    pub fn dial(&self, url: &str) -> impl Future<Output = Result<Client, tonic::transport::Error>> + use<> {
+        let (net, url, timing) = (self.net.clone(), url.to_owned(), self.timing());
+        async move { dial(&net, &url, timing).await }
     }
 
     /// Asks once.
@@ -129,9 +132,9 @@ impl LocalNode {
 
     /// Asks once. The error is `None` if nothing answers in time, or if the peer is still starting.
     pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
-        let me = self.introduction();
+        let (me, dialling) = (self.introduction(), self.dial(url));
         let call = async {
-            let mut client = self.dial(url).await.map_err(|error| Some(root_cause(&error).to_string()))?;
+            let mut client = dialling.await.map_err(|error| Some(root_cause(&error).to_string()))?;
             let reply = client.hello(pb::HelloRequest { me: Some(me) }).await;
             let reply = reply.map_err(|status| match refusal_kind(&status) {
                 Some(_) => None,
@@ -139,7 +142,7 @@ impl LocalNode {
             })?;
             decode(reply.into_inner()).map_err(|error| Some(error.to_string()))
         };
-        tokio::time::timeout(self.timing().handshake(), call).await.unwrap_or(Err(None))
+        self.hello_times.wait(url, self.timing().handshake(), call).await.unwrap_or(Err(None))
     }
 
     /// The identity of this node in its messages.

@@ -14,6 +14,7 @@ pub mod addresses;
 pub mod bootstrap;
 pub mod changes;
 pub mod hello;
+mod hello_times;
 pub mod identity;
 pub mod join;
 mod refused;

@@ -178,9 +178,10 @@ impl Registration {
 
     /// Lets this node answer when the members that are still silent count as down. Their calls go on.
     async fn stop_waiting(&self, began: Instant) -> Infallible {
-        // A connection takes three round trips, the call back four, and the call itself one.
-        let wait =
-            || self.local.timing().at(self.consensus.pool().distances().farthest()).allow(START_WAIT, 8);
+        // The call and the call back each take as long as a hello.
+        let wait = || {
+            START_WAIT + self.local.hello_times.longest().map_or(self.local.timing().handshake(), |it| it * 2)
+        };
         while began.elapsed() < wait() {
             tokio::time::sleep(LOOK).await;
         }

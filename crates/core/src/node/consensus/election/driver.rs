@@ -1,6 +1,5 @@
 //! The driver of a node looks at the cluster, asks the policy, and acts.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use tokio::time::Instant;
 use crate::env::random;
 use crate::metrics::Metrics;
 use crate::node::storage::log::Vote;
-use crate::types::{ElectionPolicy, LogIndex, MemberId, Term};
+use crate::types::{ElectionPolicy, MemberId, Term};
 
 use super::super::Consensus;
 use super::super::timing::Timing;
@@ -27,9 +26,8 @@ const MAX_SPREAD: f64 = 0.5;
 /// A voter that has answered within this number of heartbeats is alive.
 const ALIVE_HEARTBEATS: u32 = 3;
 
-/// Builds the policy's view from the engine's, without the times that only the driver knows. A voter is caught
-/// up if it has the log up to `needed`.
-fn election_view(view: &View, me: MemberId, timing: Timing, needed: Option<LogIndex>) -> ElectionView {
+/// Builds the policy's view from the engine's, without the times that only the driver knows.
+fn election_view(view: &View, me: MemberId, timing: Timing) -> ElectionView {
     let leads = view.leader == Some(me);
     let alive_for = timing.allow(timing.heartbeat * ALIVE_HEARTBEATS, 1);
     let voters = view.voters().map(|member| Voter {
@@ -38,7 +36,7 @@ fn election_view(view: &View, me: MemberId, timing: Timing, needed: Option<LogIn
         draining: member.draining,
         unreachable: member.unreachable,
         caught_up: leads
-            && member.matched >= needed
+            && member.matched >= member.due
             && member.answered_ago.is_some_and(|ago| ago <= alive_for),
     });
     ElectionView {
@@ -61,8 +59,7 @@ fn election_view(view: &View, me: MemberId, timing: Timing, needed: Option<LogIn
 
 /// The view of a leader that is about to hand over. It shows which voters could lead, but no turns.
 pub fn transfer_view(consensus: &Consensus) -> ElectionView {
-    let view = consensus.view();
-    election_view(&view, consensus.me(), consensus.timing(), view.last_log)
+    election_view(&consensus.view(), consensus.me(), consensus.timing())
 }
 
 /// The driver's memory between two looks at the cluster.
@@ -78,8 +75,6 @@ struct Driver {
     led: Term,
     /// The random part of each wait, from 0 to 1, so that two nodes do not campaign at the same moment.
     spread: f64,
-    /// The end of the log at each recent look.
-    log_ends: VecDeque<(Instant, Option<LogIndex>)>,
     /// The time at which the engine became the leader. `None` if it does not lead.
     leads_since: Option<Instant>,
     /// The time of this node's last campaign. There is at most one in each step.
@@ -107,7 +102,6 @@ pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Me
         last_leader: None,
         led: vote_before,
         spread: 0.0,
-        log_ends: VecDeque::new(),
         leads_since: None,
         campaigned: None,
         gone_leader: None,
@@ -133,19 +127,19 @@ impl Driver {
         let (view, timing) = (self.consensus.view(), self.consensus.timing());
         self.remember(&view);
         if view.engine_leads {
-            self.consensus.note_leading();
+            self.consensus.note_leading(view.last_log);
         }
         let unanswered = self.unanswered_for(&view, timing);
         self.consensus.silence_without_quorum(unanswered);
 
-        let (lease, needed) = (self.campaign_wait(&view, timing), self.answerable(&view, timing));
+        let lease = self.campaign_wait(&view, timing);
         let policy_view = ElectionView {
             fitness: self.consensus.fitness(),
             last_leader: self.last_leader,
             quiet_for: self.quiet_since.elapsed(),
             lease,
             timeout: self.random_timeout(&view, timing, lease),
-            ..election_view(&view, self.consensus.me(), timing, needed)
+            ..election_view(&view, self.consensus.me(), timing)
         };
         match decide(self.policy, &policy_view) {
             Decision::Wait => self.narrate_waiting(&policy_view),
@@ -178,15 +172,6 @@ impl Driver {
         let range = timing.election_timeout.saturating_sub(timing.shortest_wait());
         let answers = if has_leader && campaigned.is_none() { 0 } else { 2 };
         timing.allow(began + timing.shortest_wait() + range.mul_f64(self.spread), answers)
-    }
-
-    /// The last entry for which a follower's answer can have arrived. Under load, a distant follower always
-    /// lacks the newest entries, although they are on their way.
-    fn answerable(&mut self, view: &View, timing: Timing) -> Option<LogIndex> {
-        let now = Instant::now();
-        self.log_ends.push_back((now, view.last_log));
-        while self.log_ends.pop_front_if(|(at, _)| now - *at > timing.round_trip * 2).is_some() {}
-        self.log_ends.front().and_then(|(_, last)| *last)
     }
 
     /// The time since a quorum last answered this leader, or since the first answers were due.

@@ -74,7 +74,7 @@ pub struct Voter {
     pub draining: bool,
     /// True if the last message to it failed.
     pub unreachable: bool,
-    /// On the leader: true if it answers and has the whole log.
+    /// On the leader: true if it answers and has the whole log, except for entries that are on their way.
     pub caught_up: bool,
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -102,8 +103,8 @@ pub struct Connection {
     questions: Mutex<Option<Questions>>,
     /// The bytes of this connection alone.
     traffic: Traffic,
-    /// The number of bytes that were sent before the last answered ping.
-    delivered_bytes: AtomicU64,
+    /// The number of bytes that were sent before the last answered question.
+    delivered_bytes: Arc<AtomicU64>,
     /// True once the member has answered a ping, which proves that it accepts the header.
     admitted: AtomicBool,
     closed: CancellationToken,
@@ -127,7 +128,7 @@ impl Connection {
             header,
             questions: Mutex::default(),
             traffic,
-            delivered_bytes: AtomicU64::new(0),
+            delivered_bytes: Arc::default(),
             admitted: AtomicBool::new(false),
             closed: CancellationToken::new(),
         })
@@ -143,7 +144,13 @@ impl Connection {
         if questions.take_if(|questions| questions.has_ended()).is_some() {
             self.admitted.store(false, Ordering::Relaxed);
         }
-        questions.get_or_insert_with(|| Questions::start(self.client(), self.header.clone())).ask(question)
+        let (delivered_bytes, sent_before) = (self.delivered_bytes.clone(), self.traffic.sent.get());
+        let questions = questions.get_or_insert_with(|| Questions::start(self.client(), self.header.clone()));
+        questions.ask(question).inspect(move |answer| {
+            if answer.as_ref().err().is_none_or(is_about_one_question) {
+                delivered_bytes.fetch_max(sent_before, Ordering::Relaxed);
+            }
+        })
     }
 
     /// Like [`Connection::ask`], for a ping. It has no deadline.
@@ -161,7 +168,7 @@ impl Connection {
     /// Pings the member, and fails if the connection is dead. Returns the round trip, unless it includes the
     /// time that the member took to admit this node.
     pub async fn ping(&self, padding_bytes: usize, timing: Timing) -> Result<Option<Duration>, Status> {
-        let (began, sent_before) = (Instant::now(), self.traffic.sent.get());
+        let began = Instant::now();
         let mut answer = pin!(self.send_ping(padding_bytes));
         let was_admitted = self.is_admitted();
         let silence = if was_admitted { timing.silence() } else { timing.silence().max(timing.handshake()) };
@@ -182,7 +189,6 @@ impl Connection {
             }
         }
 
-        self.delivered_bytes.fetch_max(sent_before, Ordering::Relaxed);
         self.admitted.store(true, Ordering::Relaxed);
         Ok(was_admitted.then(|| began.elapsed()))
     }

@@ -22,7 +22,6 @@ use crate::node::storage::mvcc::Store;
 use crate::proto::peer as pb;
 use crate::types::{ElectionPolicy, MemberId};
 
-use super::super::check_quorum::Restrictions;
 use super::super::committed::MissingEntries;
 use super::super::detector::Detector;
 use super::super::leader_contact::LeaderContact;
@@ -34,6 +33,7 @@ use super::super::types::{
     vote_to_pb,
 };
 use super::disk_progress::DiskProgress;
+use super::pool::PeerPool;
 use super::progress::ProgressSlot;
 use super::snapshot::SNAPSHOT_FORMAT;
 use super::{RefusalKind, refusal};
@@ -53,7 +53,7 @@ pub struct RaftServer {
     pub(crate) policy: ElectionPolicy,
     /// True if this node is about to stop. Its answers then say so.
     pub(crate) draining: Arc<AtomicBool>,
-    pub(crate) restrictions: Restrictions,
+    pub(crate) pool: PeerPool,
     pub(crate) disk_progress: Arc<Mutex<DiskProgress>>,
     pub(crate) tie_break: TieBreak,
     /// The snapshot that this node receives.
@@ -101,10 +101,10 @@ impl RaftServer {
     /// Whether this node declines the leadership.
     fn declines(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
-            || self.restrictions.state_differs()
-            || self.restrictions.is_disk_low()
-            || self.restrictions.is_disk_stalled()
-            || self.restrictions.loses_large_packets()
+            || self.pool.restrictions().state_differs()
+            || self.pool.restrictions().is_disk_low()
+            || self.pool.restrictions().is_disk_stalled()
+            || self.pool.restrictions().loses_large_packets()
     }
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
@@ -239,7 +239,7 @@ impl RaftServer {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let leads = metrics.state == ServerState::Leader;
-        leads && metrics.last_quorum_acked.is_none() && !self.restrictions.is_silent()
+        leads && metrics.last_quorum_acked.is_none() && !self.pool.restrictions().is_silent()
     }
 
     /// Refuses the vote to a candidate while a leader is alive.
@@ -257,7 +257,14 @@ impl RaftServer {
             return Ok(pb::TransferReply { refused });
         }
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
-        let request = TransferLeaderRequest::new(from, message.to, message.last.map(log_id_from_pb));
+        let last = message.last.map(log_id_from_pb);
+        if message.to == self.me.0 {
+            // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.
+            let mut flushed = self.raft.watch_log_progress();
+            let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));
+            let _ = tokio::time::timeout(self.pool.distances().timing().prompt(), arrived).await;
+        }
+        let request = TransferLeaderRequest::new(from, message.to, last);
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(pb::TransferReply { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
     }

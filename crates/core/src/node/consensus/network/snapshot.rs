@@ -33,6 +33,8 @@ use super::revocable::revocable;
 const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
 /// The time from the last part to the answer, in which the peer checks, syncs and installs the snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The pause between two pings that check whether the peer is still there.
+const PING_PAUSE: Duration = Duration::from_secs(1);
 /// The size of one message. On a thin link, a heartbeat may have to wait for one.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The format of the snapshot stream's header.
@@ -129,6 +131,16 @@ fn snapshot_parts(
     }
 }
 
+/// Returns when the peer no longer answers pings. While it installs the snapshot, nothing else would show that
+/// its machine has lost power.
+async fn until_silent(connection: &Connection) {
+    while let Ok(Ok(())) = tokio::time::timeout(SNAPSHOT_STALL, connection.send_ping(0)).await {
+        tokio::time::sleep(PING_PAUSE).await;
+    }
+    // The call may have failed for the same reason, and knows more about it.
+    tokio::time::sleep(PING_PAUSE).await;
+}
+
 /// Sends a snapshot and waits until it is installed. Returns the vote of the peer.
 pub async fn send(
     peer: &Peer,
@@ -169,7 +181,12 @@ async fn send_whole(
     let pace = Pace { connection: connection.clone(), window: Window::new(peer.timing().round_trip), meter };
     let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), pace, workers.clone());
     let (parts, _revoker) = revocable(Box::pin(parts));
-    let sent = match transfer.answer(connection.client().install_snapshot(parts)).await {
+    let mut client = connection.client();
+    let answer = tokio::select! { biased;
+        answer = transfer.answer(client.install_snapshot(parts)) => answer,
+        () = until_silent(&connection) => None,
+    };
+    let sent = match answer {
         Some(Ok(response)) => Ok(response.into_inner()),
         Some(Err(status)) => Err(peer.failed(&connection, &status)),
         None => {
