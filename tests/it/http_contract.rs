@@ -1,6 +1,8 @@
 //! The HTTP API from the point of view of clients. Most tests use one node, and three if another node must
 //! lead.
 
+mod standard_clients;
+
 use std::time::{Duration, Instant};
 
 use http::Method;

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
 use super::activity::{Activity, Cut, Kind};
+use super::event_source;
 use super::greeting::{Greeting, Watched};
 use super::leftover::lend;
 use super::limits::Limits;
@@ -310,13 +311,13 @@ impl<A: Application> Requests<A> {
         }
         if self.full && self.server.is_full() {
             self.server.metrics.refuse("connections");
-            let mut reply = later(StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_CONNECTIONS);
+            let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_CONNECTIONS);
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             return Some(reply);
         }
         if self.activity.under_way() > self.limits().max_streams as usize {
             self.server.metrics.refuse("streams");
-            return Some(later(StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS));
+            return Some(later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS));
         }
         None
     }
@@ -349,7 +350,12 @@ fn malformed<B>(request: &Request<B>) -> Option<(StatusCode, &'static str)> {
 }
 
 /// A refusal that the client may retry after a second.
-fn later(status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+fn later<B>(request: &Request<B>, status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+    if event_source::has_sent(request) {
+        let mut response = event_source::refusal(text, 1, None);
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        return response.map(ReplyBody::from);
+    }
     let mut response = refusal(status, text);
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     response

@@ -8,6 +8,7 @@
 //! - [`activity`] knows what a connection is doing, and its deadline.
 //! - [`frames`] checks the frames of HTTP/2 clients.
 //! - [`websocket`] turns WebSockets into requests.
+//! - [`event_source`] words refusals for browsers that follow a stream.
 //! - [`limits`] has all numbers, with their reasons.
 //!
 //! `axum::serve` would not do, because it has no timers and no limits.
@@ -23,6 +24,7 @@
 
 mod activity;
 mod connection;
+pub(crate) mod event_source;
 mod frames;
 mod greeting;
 mod http2;

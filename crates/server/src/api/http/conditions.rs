@@ -31,16 +31,12 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> 
 /// Whether a read may be answered with 304, because one of the client's tags is the current one. Weak tags
 /// compare like strong tags here (RFC 9110, section 13.1.2). A tag of another server never matches.
 pub fn is_unmodified(headers: &HeaderMap, current: Revision) -> Result<bool, ApiError> {
-    let Some(tags) = single(headers, header::IF_NONE_MATCH)? else { return Ok(false) };
-    if tags == "*" {
-        return Ok(true);
-    }
     let mut unmodified = false;
-    for tag in tags.split(',').map(str::trim) {
-        if !tag.contains('"') {
+    for tag in tags(headers, &header::IF_NONE_MATCH)? {
+        if tag != "*" && !tag.contains('"') {
             return Err(malformed());
         }
-        unmodified |= revision_in(tag) == Some(current);
+        unmodified |= tag == "*" || revision_in(tag) == Some(current);
     }
     Ok(unmodified)
 }
@@ -51,13 +47,29 @@ fn revision_in(tag: &str) -> Option<Revision> {
     digits(opaque.split('-').next()?)
 }
 
-fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiError> {
-    let mut values = headers.get_all(&name).iter();
-    let Some(value) = values.next() else { return Ok(None) };
-    if values.next().is_some() {
-        return Err(ApiError::invalid(format!("the header {name} must appear only once")));
+/// The tags in a header. Several lines mean the same as one line with commas (RFC 9110, section 5.3).
+fn tags<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Vec<&'a str>, ApiError> {
+    let mut tags = Vec::new();
+    for line in headers.get_all(name) {
+        let mut is_quoted = false;
+        let is_separator = |c: char| {
+            is_quoted ^= c == '"';
+            c == ',' && !is_quoted
+        };
+        let list = line.to_str().map_err(|_| malformed())?.split(is_separator);
+        tags.extend(list.map(str::trim).filter(|tag| !tag.is_empty()));
     }
-    value.to_str().map(|text| Some(text.trim())).map_err(|_| malformed())
+    // An empty header may come from a variable that a script has not set.
+    if tags.is_empty() && headers.contains_key(name) { Err(malformed()) } else { Ok(tags) }
+}
+
+/// The one tag of a write's header, which may be repeated.
+fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiError> {
+    let tags = tags(headers, &name)?;
+    if tags.iter().any(|tag| *tag != tags[0]) {
+        return Err(ApiError::invalid(format!("a write can have only one entity tag in {name}")));
+    }
+    Ok(tags.first().copied())
 }
 
 fn parse(tag: &str) -> Option<Revision> {
@@ -106,7 +118,7 @@ mod tests {
         assert!(unmodified("\"3\", \"7\"").expect("valid"));
         assert!(unmodified("*").expect("valid"));
         assert!(unmodified("\"7-gzip\"").expect("valid"));
-        for other in ["\"8\"", "\"8-gzip\"", "\"gzip-7\"", "\"-7\"", "\"a,7\"", "\"\""] {
+        for other in ["\"8\"", "\"8-gzip\"", "\"gzip-7\"", "\"-7\"", "\"a,7\"", "\"a,b,c\"", "\"\""] {
             assert!(!unmodified(other).expect("valid"), "{other}");
         }
         assert!(unmodified("7").is_err());

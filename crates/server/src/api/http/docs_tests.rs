@@ -77,7 +77,7 @@ async fn every_metric_that_is_named() {
     session.metrics().refuse("inflight");
     session.metrics().count_state_check("agrees");
     session.metrics().note_certificate("node.crt", 1);
-    let reply = scrape::Scrape::new(session).page().expect("the metrics");
+    let reply = scrape::Scrape::new(session).page(&http::HeaderMap::new()).expect("the metrics");
     let shown = body::to_bytes(reply.into_body(), usize::MAX).await.expect("the whole page");
     let shown = String::from_utf8(shown.into()).expect("text");
     let pages =

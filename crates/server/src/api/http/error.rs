@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use super::{reply, sse};
+use super::{percent, reply, sse};
 use crate::error::{Error, Refusal};
 use crate::node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 use crate::types::{Revision, Role};
@@ -107,14 +107,13 @@ impl ApiError {
 
     /// Another client holds the lock, or leads the election.
     pub fn held(queue: &[u8]) -> Self {
-        let hint = format!("GET /v1/{} says who; ?wait=30s waits", String::from_utf8_lossy(queue));
+        let hint = format!("GET /v1/{} says who; ?wait=30s waits", percent::path(queue));
         Self::new(StatusCode::CONFLICT, "held", "Held by another client").with_hint(hint)
     }
 
     /// The client's lease does not hold the lock, or does not lead the election.
     pub fn not_held(queue: &[u8]) -> Self {
-        let hint =
-            format!("stop what needs it, and ask again with POST /v1/{}", String::from_utf8_lossy(queue));
+        let hint = format!("stop what needs it, and ask again with POST /v1/{}", percent::path(queue));
         Self::new(StatusCode::CONFLICT, "not-held", "Not held any more").with_hint(hint)
     }
 
@@ -257,9 +256,22 @@ impl ApiError {
         self
     }
 
-    #[cfg(test)]
     pub fn status(&self) -> StatusCode {
         self.0.status
+    }
+
+    pub fn oldest_revision(&self) -> Option<Revision> {
+        self.0.facts.oldest_revision
+    }
+
+    /// The pause before the client tries again.
+    pub fn retry_secs(&self) -> u64 {
+        let header = self.0.headers.get(header::RETRY_AFTER);
+        header.and_then(|seconds| seconds.to_str().ok()?.parse().ok()).unwrap_or(RETRY_AFTER_SECS)
+    }
+
+    pub fn problem_json(&self) -> String {
+        serde_json::to_string(&self.problem()).expect("a problem has string keys only")
     }
 
     /// All that the refusal says to people.

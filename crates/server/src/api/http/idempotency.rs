@@ -38,8 +38,16 @@ pub fn keyed(session: &Session, headers: &HeaderMap) -> Result<Option<Session>, 
         return Err(ApiError::invalid("a request can have only one Idempotency-Key"));
     }
     // Text that is not ASCII becomes the empty key, which is refused with the rule.
-    let key = IdempotencyKey::new(key.to_str().unwrap_or_default())?;
+    let key = IdempotencyKey::new(&unquoted(key.to_str().unwrap_or_default()))?;
     Ok(Some(session.idempotent(key)))
+}
+
+/// The IETF's draft writes the key as a string in quotes (RFC 9651, section 3.3.3), and most clients without them.
+/// Both spellings are the same key.
+fn unquoted(key: &str) -> Cow<'_, str> {
+    // Such a string is also one of JSON.
+    let string = key.starts_with('"').then(|| serde_json::from_str::<String>(key).ok()).flatten();
+    string.map_or(Cow::Borrowed(key), Cow::Owned)
 }
 
 /// Marks the answer to an earlier request with the same key.

@@ -52,6 +52,7 @@ mod reply;
 mod rows;
 mod scrape;
 mod scrape_etcd;
+mod scrape_text;
 mod snapshot;
 mod sse;
 mod state_hash;
@@ -153,6 +154,7 @@ async fn dispatch<B: RequestBody>(app: &App, request: Request<B>) -> Response<Bo
     let method = request.method().clone();
     let found = surfaces::find_http(&method, request.uri().path());
     let surface = if let Found::Surface(surface) = found { Some(surface) } else { None };
+    let event_source = sse::EventSource::of(&request);
     let answer = match found {
         Found::Surface(surface) => answer(app, surface, request).await,
         Found::Preflight => Ok(cors::preflight()),
@@ -162,7 +164,10 @@ async fn dispatch<B: RequestBody>(app: &App, request: Request<B>) -> Response<Bo
         }
         Found::Nothing => Err(ApiError::not_found()),
     };
-    let mut response = answer.unwrap_or_else(|error| refuse(&app.session, surface, error));
+    let mut response = answer.unwrap_or_else(|error| {
+        let as_stream = event_source.and_then(|client| client.refusal(&error));
+        as_stream.unwrap_or_else(|| refuse(&app.session, surface, error))
+    });
     if method == Method::HEAD {
         reply::strip_body(&mut response);
     }
@@ -170,6 +175,7 @@ async fn dispatch<B: RequestBody>(app: &App, request: Request<B>) -> Response<Bo
     let held = memory::hold(&app.replies, response, !changes);
     let mut response = held.unwrap_or_else(|error| refuse(&app.session, surface, error));
     cors::allow(response.headers_mut());
+    reply::keep_fresh(&method, &mut response);
     let labels = RequestLabels {
         method: reply::method_label(&method),
         route: surface.map_or("other", |surface| surface.path),
@@ -199,10 +205,14 @@ pub fn only_members() -> Response<Body> {
 /// The reply of a node that still reads its data.
 pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
     let path = request.uri().path();
-    health::while_opening(path, request.headers()).unwrap_or_else(|| {
+    let mut response = health::while_opening(path, request.headers()).unwrap_or_else(|| {
         let error = ApiError::from(Error::NotReady { why: OPENING.to_owned() });
-        error.into_response(!request.method().is_safe(), path.starts_with("/v1/"))
-    })
+        let as_stream = sse::EventSource::of(request).and_then(|client| client.refusal(&error));
+        as_stream
+            .unwrap_or_else(|| error.into_response(!request.method().is_safe(), path.starts_with("/v1/")))
+    });
+    reply::keep_fresh(request.method(), &mut response);
+    response
 }
 
 /// Builds the reply for a refusal. Refusals also say which node answered, except after an overload, when a
@@ -293,7 +303,7 @@ async fn answer<B: RequestBody>(app: &App, surface: &HttpSurface, request: Reque
         Route::OpenApi => openapi::get(session),
         Route::Metrics => {
             session.require_metrics()?;
-            app.scrape.page()
+            app.scrape.page(&parts.headers)
         }
     }
 }

@@ -92,6 +92,8 @@ fn parameters(surface: &HttpSurface) -> Vec<Value> {
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
     let in_query = surface.query.iter().map(|Param { name, takes, about }| {
+        let is_time = matches!(takes, Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep);
+        let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
         json!({"name": name, "in": "query", "description": about, "schema": values(*takes)})
     });
     let in_head = headers(surface).into_iter().map(|(name, about)| {
@@ -126,7 +128,7 @@ fn values(takes: Takes) -> Value {
         Takes::Number(..) | Takes::Time(..) | Takes::TimeToLive => number,
         Takes::TimeToLiveOrKeep => json!({"anyOf": [number, {"const": "keep"}]}),
         Takes::Lease => lease(),
-        Takes::OneOf(values) => json!({"enum": values}),
+        Takes::OneOf(values) => json!({"type": "string", "enum": values}),
     }
 }
 
@@ -135,19 +137,28 @@ fn lease() -> Value {
     json!({"type": "string", "pattern": "^0*([1-7][0-9a-f]{0,15}|[89a-f][0-9a-f]{0,14})$"})
 }
 
+/// Raw bytes. Without the format, generated clients would take them for text.
+fn bytes() -> Value {
+    json!({"schema": {"type": "string", "format": "binary"}})
+}
+
 fn body(route: Route) -> Option<Value> {
-    let (content, required) = match route {
-        Route::PutKey => (json!({JSON: {"schema": true}, OCTETS: {"schema": true}}), true),
-        Route::Campaign | Route::Proclaim => {
-            (json!({JSON: {"schema": true}, OCTETS: {"schema": true}}), false)
+    let schema = match route {
+        Route::PutKey | Route::Campaign | Route::Proclaim => {
+            // Generated clients choose the media type by the type of their argument, and fail if one may be anything.
+            let about = format!("Any JSON value. With `Content-Type: {OCTETS}`, any bytes");
+            let required = route == Route::PutKey;
+            return Some(
+                json!({"description": about, "content": {JSON: {"schema": {}}}, "required": required}),
+            );
         }
-        Route::Txn => (json!({JSON: {"schema": txn_body()}}), true),
+        Route::Txn => txn_body(),
         Route::LabLink | Route::LabNode | Route::LabFailDisk | Route::LabClock | Route::LabStall => {
-            (json!({JSON: {"schema": {"type": "object"}}}), true)
+            json!({"type": "object"})
         }
         _ => return None,
     };
-    Some(json!({"content": content, "required": required}))
+    Some(json!({"content": {JSON: {"schema": schema}}, "required": true}))
 }
 
 /// An object with these required fields, perhaps also the optional ones, and no others.
@@ -162,7 +173,7 @@ fn form(required: &[(&str, Value)], optional: &[(&str, Value)]) -> Value {
 fn values_in_body() -> [Vec<(&'static str, Value)>; 3] {
     let base64 = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
     [
-        vec![("value", json!(true))],
+        vec![("value", json!({}))],
         vec![("value", json!({"type": "string"})), ("encoding", json!({"const": "text"}))],
         vec![
             ("value", json!({"type": "string", "pattern": base64})),
@@ -230,7 +241,7 @@ fn reply_to(route: Route) -> Value {
     match route {
         Route::GetKey => {
             let mut content = object::<key::GetReply<'_>>();
-            content[OCTETS] = json!({"schema": true});
+            content[OCTETS] = bytes();
             content
         }
         Route::PutKey | Route::DeleteKey => object::<key::WriteReply<'_>>(),
@@ -259,7 +270,7 @@ fn reply_to(route: Route) -> Value {
         Route::MoveLeader => object::<leader::Moved>(),
         Route::Members => object::<members::List<'_>>(),
         Route::AddMember | Route::UpdateMember | Route::RemoveMember => object::<members::Changed<'_>>(),
-        Route::Snapshot => json!({OCTETS: {"schema": true}}),
+        Route::Snapshot => json!({OCTETS: bytes()}),
         Route::StateHash => object::<state_hash::HashReply>(),
         Route::Live | Route::LiveCheck | Route::ReadyCheck => text(&[TEXT]),
         Route::Ready => {
@@ -267,7 +278,7 @@ fn reply_to(route: Route) -> Value {
             content[TEXT] = json!({"schema": {"type": "string"}});
             content
         }
-        Route::Metrics => text(&["application/openmetrics-text"]),
+        Route::Metrics => text(&["application/openmetrics-text", TEXT]),
         Route::Health => object::<health::HealthReply<'_>>(),
         Route::Version => object::<health::VersionReply>(),
         Route::OpenApi
@@ -373,6 +384,23 @@ mod tests {
         assert_eq!(operations.len(), HTTP.len(), "an id is there twice");
         let plain = super::document(false);
         assert!(plain["paths"].as_object().expect("paths").keys().all(|path| !path.starts_with(LAB_PREFIX)));
+    }
+
+    /// Generators of clients fail at the schema `true`, and read `{}`.
+    #[test]
+    fn no_schema_is_a_boolean() {
+        fn check(value: &Value, path: &str) {
+            let is_flag = ["/required", "/additionalProperties"].iter().any(|flag| path.ends_with(flag));
+            match value {
+                Value::Bool(_) => assert!(is_flag, "{path}"),
+                Value::Object(fields) => {
+                    fields.iter().for_each(|(name, field)| check(field, &format!("{path}/{name}")));
+                }
+                Value::Array(items) => items.iter().for_each(|item| check(item, &format!("{path}/-"))),
+                _ => {}
+            }
+        }
+        check(&document(true), "");
     }
 
     /// An example of a schema, with all of its fields.

@@ -5,6 +5,14 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, percent_encode};
+
+/// Encodes a user's name for a URL that a hint suggests.
+pub fn path(name: &[u8]) -> PercentEncode<'_> {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+    percent_encode(name, ENCODED)
+}
+
 /// Decodes `%XX`. With `plus_is_space`, also decodes `+`, which HTML forms write in queries.
 pub fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, str>, &'static str> {
     let special = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');

@@ -166,8 +166,27 @@ pub fn refused(error: Error, params: &Params<'_>, parts: &Parts) -> ApiError {
 
 /// Whether `Accept` lists the media type. Wildcards do not count.
 pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+    quality(headers, media_type) > 0.0
+}
+
+/// How much the client wants the media type, from 0 to 1. Wildcards do not count.
+pub fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+    let weight = |range: &str| {
+        let mut parameters = range.split(';').filter_map(|parameter| parameter.trim().split_once('='));
+        let weight = parameters.find(|(name, _)| name.eq_ignore_ascii_case("q"));
+        weight.and_then(|(_, weight)| weight.parse().ok()).unwrap_or(1.0)
+    };
     let lists = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    lists.flat_map(|list| list.split(',')).any(|range| is_type(range, media_type))
+    let ranges = lists.flat_map(|list| list.split(',')).filter(|range| is_type(range, media_type));
+    ranges.map(weight).fold(0.0, f32::max)
+}
+
+/// Makes caches ask this node before they use the reply to a read again. Without the header, a proxy may choose a
+/// lifetime by itself (RFC 9111, section 4.2.2), and answer a linearizable read with an old value.
+pub fn keep_fresh(method: &Method, response: &mut Response<Body>) {
+    if matches!(*method, Method::GET | Method::HEAD) {
+        response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
+    }
 }
 
 /// Whether the body has this media type.
@@ -219,6 +238,7 @@ mod tests {
         let accept = |value| HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static(value))]);
         assert!(accepts(&accept("text/html, Application/Octet-Stream;q=0.5"), OCTETS));
         assert!(!accepts(&accept("*/*"), OCTETS));
+        assert!(!accepts(&accept("application/octet-stream; q=0, */*"), OCTETS));
         assert!(!accepts(&HeaderMap::new(), OCTETS));
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use axum::body::Body;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -11,14 +11,15 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::error::{ApiError, ApiResult};
-use super::reply;
 use super::scrape_etcd::EtcdFigures;
+use super::{reply, scrape_text};
 use crate::node::session::ops::StoreStats;
 use crate::node::{MemberStatus, Session, Status};
 use crate::types::Role;
 
 const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
+const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
 pub struct Scrape(Registry);
 
@@ -31,16 +32,24 @@ impl Scrape {
         Self(registry)
     }
 
-    pub fn page(&self) -> ApiResult {
+    /// `headers` are those of the request.
+    pub fn page(&self, headers: &HeaderMap) -> ApiResult {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.0)
             .map_err(|_| ApiError::unexpected("the metrics could not be written"))?;
-        Ok(page(text))
+        Ok(page(text, headers))
     }
 }
 
-fn page(text: String) -> Response<Body> {
-    reply::bytes(StatusCode::OK, OPENMETRICS, text.into())
+fn page(text: String, asked: &HeaderMap) -> Response<Body> {
+    let wants = |media_type| reply::quality(asked, media_type);
+    let mut response = match wants("text/plain").max(wants("text/*")) > wants("application/openmetrics-text")
+    {
+        true => reply::bytes(StatusCode::OK, PROMETHEUS, scrape_text::from_open_metrics(&text).into()),
+        false => reply::bytes(StatusCode::OK, OPENMETRICS, text.into()),
+    };
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
+    response
 }
 
 /// Gauges of a node, read at the moment of the scrape.

@@ -7,13 +7,20 @@ use std::convert::Infallible;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
-use http::{HeaderValue, Response, header};
+use http::{Request, Response, StatusCode};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::reply;
+use super::error::ApiError;
+use super::{query, reply};
+use crate::api::surfaces::Route;
 use crate::node::session::Session;
+use crate::server::event_source;
 use crate::types::Revision;
+
+pub const LAST_EVENT_ID: &str = "last-event-id";
+/// The id that makes a watch begin anew, whatever its `since` says.
+pub const FROM_THE_PRESENT: &str = "present";
 
 /// A reply that sends each text as soon as there is one. The permit is kept until the client has everything,
 /// or has left.
@@ -28,12 +35,45 @@ pub fn reply(
             yield Ok::<_, Infallible>(Bytes::from(text));
         }
     };
-    let mut response = Response::new(Body::from_stream(body));
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    crate::api::unbuffered(headers);
+    let mut response = event_source::stream(Body::from_stream(body));
+    crate::api::unbuffered(response.headers_mut());
     reply::from_here(session, response)
+}
+
+/// A client that reconnects by itself when a stream ends, but gives up after a status other than 200.
+pub struct EventSource {
+    /// The id with which it has come back.
+    id: Option<String>,
+    /// Whether it begins with the present keys.
+    wants_keys: bool,
+}
+
+impl EventSource {
+    pub fn of<B>(request: &Request<B>) -> Option<Self> {
+        let is_stream =
+            [Route::Watch, Route::Events].iter().any(|route| route.surface().path == request.uri().path());
+        if !is_stream || !event_source::has_sent(request) {
+            return None;
+        }
+
+        let id = request.headers().get(LAST_EVENT_ID).and_then(|id| id.to_str().ok()).map(str::to_owned);
+        let params = query::parse(request.uri().query(), Route::Watch.query());
+        Some(Self { id, wants_keys: params.is_ok_and(|params| params.initial) })
+    }
+
+    /// The refusal as a stream, unless the same request would be refused again.
+    pub fn refusal(&self, error: &ApiError) -> Option<Response<Body>> {
+        let id = match (error.status(), error.oldest_revision()) {
+            // The cursor is of no use any more, so the client gets one that works.
+            (StatusCode::GONE, _) if self.wants_keys => Some(FROM_THE_PRESENT.to_owned()),
+            (StatusCode::GONE, Some(oldest)) => Some(oldest.saturating_sub(1).to_string()),
+            (status, _) if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() => {
+                self.id.clone()
+            }
+            _ => return None,
+        };
+        Some(event_source::refusal(&error.problem_json(), error.retry_secs(), id.as_deref()))
+    }
 }
 
 /// Appends an event.

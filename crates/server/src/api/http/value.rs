@@ -134,8 +134,8 @@ impl JsonSchema for ShownValue<'_> {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        // Any JSON.
-        true.into()
+        // Any JSON. `true` means the same, but generators of clients do not read it.
+        Schema::default()
     }
 }
 

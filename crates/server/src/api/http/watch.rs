@@ -23,7 +23,7 @@ use super::changes::ChangeRow;
 use super::error::{ApiError, ApiResult};
 use super::query::{self, Params};
 use super::rows::Row;
-use super::{App, range, sse};
+use super::{App, range, reply, sse};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
 use crate::error::Error;
@@ -45,7 +45,12 @@ pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
     let permit = app.long_calls.enter()?;
     let range = range::of(&params)?;
     let cursor = cursor(&params, &parts.headers)?;
-    let watching = Watching::begin(session, range, cursor, params.initial, app.long_reads.clone()).await?;
+    let mut watching =
+        Watching::begin(session, range, cursor, params.initial, app.long_reads.clone()).await?;
+    if watching.present.is_none() && reply::accepts(&parts.headers, "text/event-stream") {
+        // Without a cursor, a browser that loses the connection before the first event would miss changes.
+        watching.ready.splice(..0, sse::cursor(watching.began_after));
+    }
     Ok(sse::reply(session, permit, watching.texts()))
 }
 
@@ -65,7 +70,10 @@ pub async fn changed(
 
 /// The revision after which the stream begins. Browsers send the header when they come back.
 fn cursor(params: &Params<'_>, headers: &HeaderMap) -> Result<Option<Revision>, ApiError> {
-    let Some(id) = headers.get("last-event-id") else { return Ok(params.since) };
+    let Some(id) = headers.get(sse::LAST_EVENT_ID) else { return Ok(params.since) };
+    if id == sse::FROM_THE_PRESENT {
+        return Ok(None);
+    }
     let revision = id.to_str().ok().and_then(|id| id.parse().ok());
     let invalid = || ApiError::invalid("Last-Event-ID must be the id of an event, which is a revision");
     revision.map(Some).ok_or_else(invalid)
@@ -99,6 +107,8 @@ struct Watching {
     present: Option<RangeRead>,
     /// Text that is ready to be sent.
     ready: Vec<u8>,
+    /// The stream has the changes after this revision.
+    began_after: Revision,
     /// The client has been given all changes up to this revision.
     seen: Revision,
     spoke_at: Instant,
@@ -144,7 +154,16 @@ impl Watching {
         let first = watches.next().now_or_never();
         let seen = after.unwrap_or(created.revision);
         let (session, spoke_at) = (session.clone(), Instant::now());
-        let mut watching = Self { session, watches, present, ready: Vec::new(), seen, spoke_at, long_reads };
+        let mut watching = Self {
+            session,
+            watches,
+            present,
+            ready: Vec::new(),
+            began_after: seen,
+            seen,
+            spoke_at,
+            long_reads,
+        };
         if let Some(first) = first {
             watching.ready = watching.text_of(first)?;
         }
