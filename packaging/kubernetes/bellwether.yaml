@@ -49,12 +49,21 @@ spec:
   template:
     metadata:
       labels: {app: bellwether}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "4001"}
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "4001"
+        # The parts of the members' URLs. Kustomize renames them with their objects (names.yaml).
+        bellwether-stateful-set: bellwether
+        bellwether-members-service: bellwether-members
     spec:
       terminationGracePeriodSeconds: 15
       # Otherwise Kubernetes sets variables such as BELLWETHER_PORT, which look like settings.
       enableServiceLinks: false
-      securityContext: {runAsUser: 10001, runAsNonRoot: true, fsGroup: 10001}
+      securityContext:
+        runAsUser: 10001
+        runAsNonRoot: true
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -71,14 +80,18 @@ spec:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 1Gi}
           env:
+            - name: STATEFUL_SET
+              valueFrom: {fieldRef: {fieldPath: "metadata.annotations['bellwether-stateful-set']"}}
+            - name: MEMBERS_SERVICE
+              valueFrom: {fieldRef: {fieldPath: "metadata.annotations['bellwether-members-service']"}}
             - name: BELLWETHER_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: BELLWETHER_ADVERTISE_URL
-              value: http://$(BELLWETHER_NODE_ID).bellwether-members:4000
+              value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
             # All nodes, including this one. The list stays as it is: to add nodes later, start them with
             # JOIN (docs/operations.md).
             - name: BELLWETHER_PEERS
-              value: http://bellwether-0.bellwether-members:4000,http://bellwether-1.bellwether-members:4000,http://bellwether-2.bellwether-members:4000
+              value: http://$(STATEFUL_SET)-0.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-1.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-2.$(MEMBERS_SERVICE):4000
             - name: BELLWETHER_CLUSTER_SECRET_FILE
               value: /secret/cluster
             # Probes and Prometheus have no certificate, so they need a port without TLS.
