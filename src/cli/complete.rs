@@ -4,15 +4,17 @@
 //! fit. The nodes are those of the environment or of the default context. If they do not answer at once, there are
 //! no words, and no error: people expect nothing else from the Tab key.
 
+mod shells;
+
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::time::Duration;
 
 use bellwether_client::{Client, KeyRange, ReadOptions};
 use clap::CommandFactory;
-use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, ArgValueCompleter, CompleteEnv, CompletionCandidate};
 
+use self::shells::SHELLS;
 use super::context::Context;
 use super::endpoints::{Endpoints, run_to_the_end};
 use super::{Cli, Failure};
@@ -26,13 +28,14 @@ const ROWS: usize = 1000;
 
 /// Answers the shell and ends the process, if a shell asks for words.
 pub fn answer_shell() {
-    CompleteEnv::with_factory(Cli::command).var(VARIABLE).complete();
+    shells::recognize();
+    CompleteEnv::with_factory(Cli::command).var(VARIABLE).shells(SHELLS).complete();
 }
 
 /// The script that a shell loads.
 pub fn script(shell: &str) -> Result<Vec<u8>, Failure> {
     let mut script = Vec::new();
-    let shells = Shells::builtins();
+    let shells = SHELLS;
     let completer =
         shells.completer(shell).ok_or_else(|| Failure::usage(format!("unknown shell {shell}")))?;
     let written = completer.write_registration(VARIABLE, PROGRAM, PROGRAM, PROGRAM, &mut script);
@@ -55,7 +58,7 @@ pub fn keys() -> ArgValueCompleter {
             let texts = page.entries.iter().filter_map(|entry| entry.key.as_str().map(str::to_owned));
             Some(texts.collect::<Vec<_>>())
         });
-        next_parts(&prefix, &keys.unwrap_or_default()).into_iter().map(CompletionCandidate::new).collect()
+        candidates(next_parts(&prefix, &keys.unwrap_or_default()))
     })
 }
 
@@ -66,12 +69,16 @@ pub fn members() -> ArgValueCandidates {
             let status = answers.into_iter().find_map(|(_, answer)| answer.ok())?;
             Some(status.members.into_iter().map(|member| member.node_id).collect::<Vec<_>>())
         });
-        names.unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
+        candidates(names.unwrap_or_default())
     })
 }
 
 pub fn contexts() -> ArgValueCandidates {
-    ArgValueCandidates::new(|| Context::names().into_iter().map(CompletionCandidate::new).collect())
+    ArgValueCandidates::new(|| candidates(Context::names()))
+}
+
+fn candidates(names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidate> {
+    names.into_iter().filter(|name| shells::can_insert(name)).map(CompletionCandidate::new).collect()
 }
 
 fn ask<T>(question: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {

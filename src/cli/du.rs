@@ -43,7 +43,9 @@ impl Du {
         let asking = async { Ok(client.request(Method::GET, &path, String::new()).await?) };
         let usage: Usage =
             serde_json::from_slice(&endpoints::run(Call::Read, asking)?).map_err(Failure::error)?;
-        let line = |name: &str, keys: u64, bytes: u64| [bytes.to_string(), keys.to_string(), name.to_owned()];
+        let line = |name: &str, keys: u64, bytes: u64| {
+            [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
+        };
         let mut lines = vec![["BYTES", "KEYS", "PREFIX"].map(str::to_owned)];
         lines.extend(usage.parts.iter().map(|part| {
             let name = if part.prefix == self.prefix { "(other keys)" } else { &part.prefix };

@@ -82,8 +82,7 @@ impl Failure {
         if let Some(code) = self.passed {
             return ExitCode::from(code);
         }
-        let red = anstyle::AnsiColor::Red.on_default().bold();
-        output::note(format_args!("{red}error:{red:#} {}", self.message));
+        output::error(&self.message);
         if let Some(hint) = &self.hint {
             output::note(format_args!("hint: {hint}"));
         }

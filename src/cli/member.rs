@@ -128,6 +128,7 @@ impl Member {
                 let id = answer.member_id.as_deref().unwrap_or_default();
                 let any = answer.members.iter().find(|member| member.started);
                 let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
+                let any = output::shell::word(any);
                 format!("Member {id} was added at {url}. Start it there with: bellwether serve --join {any}")
             }
             MemberAction::Promote { member } => format!("{member} is a voter now. {}", answer.safety()),
@@ -154,7 +155,8 @@ fn list(client: &Client) -> Result<(), Failure> {
             (false, false) => "not started",
         };
         let version = member.version.clone().unwrap_or_else(|| "?".to_owned());
-        [member.node_id.clone(), member.member_id.clone(), votes.to_owned(), version, member.url.clone()]
+        [&member.node_id, &member.member_id, votes, &version, &member.url]
+            .map(|text| output::cell(text).into_owned())
     };
     let lines: Vec<_> = std::iter::once(head).chain(answer.members.iter().map(line)).collect();
     output::print(columns(&lines))

@@ -1,5 +1,11 @@
 //! The output of the commands. A full disk is an error, which is reported once. A reader that closes its pipe
 //! early, as `head` does, is no error.
+//!
+//! Keys, values and names are other people's text, and a terminal would obey their control characters. So the
+//! functions here escape them, except [`line`], [`print`] and [`row`]. These pass on colours, and need a user's text as
+//! a [`cell`].
+
+pub mod shell;
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -57,26 +63,29 @@ pub fn print(text: impl Display) -> Result<(), Failure> {
     complete(printed)
 }
 
-/// Writes bytes to standard output, unchanged.
+/// Writes bytes to standard output, unchanged. A terminal would obey control characters, so they are escaped there.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
+    complete(write_data(bytes))
+}
+
+fn write_data(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout();
-    complete(out.write_all(bytes).and_then(|()| out.flush()))
+    match out.is_terminal() {
+        true => out.write_all(message(&String::from_utf8_lossy(bytes).replace("\r\n", "\n")).as_bytes())?,
+        false => out.write_all(bytes)?,
+    }
+    out.flush()
 }
 
 /// Prints a line about a change that was made. The change stays if the line cannot be printed.
 pub fn done(text: impl Display) -> Result<(), Failure> {
-    line(text).map_err(|failure| failure.hint("the command did its work; only its output is missing"))
+    line(message(&text.to_string()))
+        .map_err(|failure| failure.hint("the command did its work; only its output is missing"))
 }
 
-/// Prints a line of data, unchanged. A terminal would obey control characters, so they are escaped there. If
-/// nobody reads the output any more, the command ends, without an error.
+/// Prints a line of data, as [`bytes`] does. If nobody reads the output any more, the command ends, without an error.
 pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
-    let (mut out, line) = (io::stdout(), line.as_ref());
-    let printed = match out.is_terminal() {
-        true => writeln!(out, "{}", escaped(&String::from_utf8_lossy(line), &['\n', '\t'])),
-        false => out.write_all(&[line, b"\n"].concat()),
-    };
-    more(printed.and_then(|()| out.flush()))
+    more(write_data(&[line.as_ref(), b"\n"].concat()))
 }
 
 /// Prints a line of a table whose end is not known. If nobody reads it any more, the command ends, without an
@@ -96,6 +105,11 @@ fn more(printed: io::Result<()>) -> Result<(), Failure> {
 /// A text of a user for a cell of a table: all its control characters are escaped.
 pub fn cell(text: &str) -> Cow<'_, str> {
     escaped(text, &[])
+}
+
+/// A text of several lines, without other control characters.
+fn message(text: &str) -> Cow<'_, str> {
+    escaped(text, &['\n', '\t'])
 }
 
 /// A value for a cell of a table, in one line.
@@ -174,7 +188,13 @@ pub fn progress(keys: u64) -> ProgressBar {
 
 /// Prints a line on standard error. If that fails, there is no other place to report it.
 pub fn note(text: impl Display) {
-    let _ = writeln!(anstream::stderr(), "{text}");
+    let _ = writeln!(anstream::stderr(), "{}", message(&text.to_string()));
+}
+
+/// Prints an error on standard error.
+pub fn error(text: &str) {
+    let red = anstyle::AnsiColor::Red.on_default().bold();
+    let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(text));
 }
 
 fn complete(printed: io::Result<()>) -> Result<(), Failure> {

@@ -162,7 +162,7 @@ fn change(endpoints: &Endpoints, path: &str, body: &Value, done: &str) -> Result
 /// Prints the strings of a field, one per line. An answer leaves out a field that is empty.
 fn print_all(answer: &Value, field: &str) -> Result<(), Failure> {
     let mut all = answer[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-    all.try_for_each(output::line)
+    all.try_for_each(output::data)
 }
 
 /// Reads a new password. A user who types the password must enter it twice.
@@ -300,7 +300,9 @@ impl Role {
                 let mut answer = call(endpoints, "role/get", &json!({"role": role}))?;
                 let permissions: Vec<Permission> =
                     serde_json::from_value(answer["perm"].take()).unwrap_or_default();
-                permissions.iter().try_for_each(|permission| output::line(permission.line()))?;
+                permissions
+                    .iter()
+                    .try_for_each(|permission| output::line(output::cell(&permission.line())))?;
             }
             RoleAction::Add { role } => {
                 change(endpoints, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
