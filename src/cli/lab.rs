@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use bellwether_client::Client;
 
 use super::endpoints::{self, Call};
+use super::target::Target;
 use super::up::control::SOCKET;
 use super::{Failure, cannot, output};
 use crate::lab::cluster::Cluster;
@@ -123,7 +124,8 @@ async fn play_lesson(
     let outcome = play_steps(lesson, &cluster, client, say).await;
     let saved = match (&recording, record) {
         (Some(recording), Some(file)) => {
-            std::fs::write(file, web::recording(&recording.lines())).map_err(cannot("write", file))
+            let page = web::recording(&recording.lines());
+            Target::open(file).and_then(|target| target.write(page.as_bytes())).map_err(cannot("write", file))
         }
         _ => Ok(()),
     };

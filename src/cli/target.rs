@@ -3,66 +3,167 @@
 //! The file is written to a temporary file beside its target, and gets its name when it is complete. The
 //! process locks its temporary file until then. If a process is killed, the kernel releases the lock. So the
 //! next command that writes to this directory can tell which files were left behind, and removes them.
+//!
+//! Some files cannot be replaced although the user may write to them: a single file that is mounted into a container,
+//! or a file in a read-only directory. Such a file is overwritten, but also only when the new content is complete.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::Access;
 use tempfile::NamedTempFile;
 
 /// The beginning of every temporary file's name, also of files that are no backups.
 const TEMPORARY: &str = ".bellwether-backup-";
+/// The most links in a row, as in Linux.
+const MAX_LINKS: usize = 40;
+const PRIVATE: u32 = 0o600;
 
 pub enum Target {
     /// The file gets its name when it is whole, and is removed if that never happens.
     Whole { file: NamedTempFile, path: PathBuf },
+    /// The file has no name. When it is whole, it is copied into `old`.
+    InPlace { file: File, old: File },
     /// A device, a pipe or standard output gets the parts as they come.
     Stream(File),
 }
 
 impl Target {
+    /// A file that exists keeps its owner and its permissions.
     pub fn open(path: &Path) -> io::Result<Self> {
-        if path == Path::new("-") {
+        // A shell may have redirected standard output to a file, which is not ours to replace.
+        if path == Path::new("-") || path == Path::new("/dev/stdout") {
             return Ok(Self::Stream(File::from(io::stdout().as_fd().try_clone_to_owned()?)));
         }
-        // Behind a link, the file that it leads to is replaced, and not the link.
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        if fs::metadata(&path).is_ok_and(|known| !known.is_file()) {
+        if fs::metadata(path).is_ok_and(|known| !known.is_file()) {
             return Ok(Self::Stream(File::options().write(true).open(path)?));
         }
-        let dir = directory_of(&path);
-        remove_abandoned(dir);
-        let file = temporary_in(dir)?;
-        if let Ok(known) = fs::metadata(&path) {
+
+        let target = Self::of_file(path, 0o666)?;
+        if let (Self::Whole { file, .. }, Ok(known)) = (&target, fs::metadata(path)) {
             // Only root may change the owner. For other users, the file has their name after this.
             let _ = fchown(file.as_file(), Some(known.uid()), Some(known.gid()));
             file.as_file().set_permissions(known.permissions())?;
         }
-        Ok(Self::Whole { file, path })
+        Ok(target)
+    }
+
+    /// Only the user can read the file.
+    pub fn open_private(path: &Path) -> io::Result<Self> {
+        let target = Self::of_file(path, PRIVATE)?;
+        if let Ok(old) = File::open(path) {
+            old.set_permissions(Permissions::from_mode(PRIVATE))?;
+        }
+        Ok(target)
+    }
+
+    fn of_file(path: &Path, mode: u32) -> io::Result<Self> {
+        let path = resolve(path)?;
+        let dir = directory_of(&path);
+        remove_abandoned(dir);
+        match temporary_in(dir, mode) {
+            Ok(file) => Ok(Self::Whole { file, path }),
+            Err(error)
+                if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) =>
+            {
+                // The error of the temporary file would name a file that the user does not know.
+                let old =
+                    File::options().write(true).open(&path).map_err(|of_file| match of_file.kind() {
+                        ErrorKind::NotFound => error.kind().into(),
+                        _ => of_file,
+                    })?;
+                Ok(Self::InPlace { file: nameless()?, old })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     pub fn is_file(&self) -> bool {
-        matches!(self, Self::Whole { .. })
+        !matches!(self, Self::Stream(_))
     }
 
     pub fn file(&self) -> &File {
         match self {
             Self::Whole { file, .. } => file.as_file(),
-            Self::Stream(file) => file,
+            Self::InPlace { file, .. } | Self::Stream(file) => file,
         }
+    }
+
+    /// Writes the whole content, and finishes.
+    pub fn write(self, content: &[u8]) -> io::Result<()> {
+        self.file().write_all(content)?;
+        self.finish()
     }
 
     /// Gives the file its name. Both are durable when this function returns.
     pub fn finish(self) -> io::Result<()> {
-        let Self::Whole { file, path } = self else { return Ok(()) };
+        let (file, path) = match self {
+            Self::Whole { file, path } => (file, path),
+            Self::InPlace { file, old } => return overwrite(&old, &file),
+            Self::Stream(_) => return Ok(()),
+        };
+
         file.as_file().sync_all()?;
-        file.persist(&path)?;
-        // Some file systems cannot sync a directory. They keep names in another way.
-        let _ = File::open(directory_of(&path)).and_then(|dir| dir.sync_all());
+        if let Err(refused) = file.persist(&path) {
+            // The file is a mount point, or belongs to somebody else in a directory such as /tmp.
+            let old = File::options().write(true).open(&path).map_err(|_| refused.error)?;
+            return overwrite(&old, refused.file.as_file());
+        }
+        sync_directory_of(&path);
         Ok(())
     }
+}
+
+/// Copies `new` into `old`. If the disk is full, `old` keeps its content, because the part by which it grows is
+/// written first.
+fn overwrite(mut old: &File, mut new: &File) -> io::Result<()> {
+    let length = new.metadata()?.len();
+    let shared = old.metadata()?.len().min(length);
+    old.seek(SeekFrom::Start(shared))?;
+    new.seek(SeekFrom::Start(shared))?;
+    if let Err(error) = io::copy(&mut new, &mut old) {
+        let _ = old.set_len(shared);
+        return Err(error);
+    }
+
+    old.rewind()?;
+    new.rewind()?;
+    io::copy(&mut new.take(shared), &mut old)?;
+    old.set_len(length)?;
+    old.sync_all()
+}
+
+/// A temporary file. A container with a read-only root has no directory for it, but memory.
+fn nameless() -> io::Result<File> {
+    let file = tempfile::tempfile();
+    #[cfg(target_os = "linux")]
+    let file =
+        file.or_else(|_| Ok(rustix::fs::memfd_create("bellwether", rustix::fs::MemfdFlags::CLOEXEC)?.into()));
+    file
+}
+
+/// The file behind all links, which need not exist yet. That file is replaced, and the links stay.
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        let Ok(next) = fs::read_link(&path) else { return Ok(path) };
+        path = directory_of(&path).join(next);
+    }
+    Err(rustix::io::Errno::LOOP.into())
+}
+
+/// Whether this user may create files in the directory.
+pub fn is_writable(dir: &Path) -> bool {
+    rustix::fs::access(dir, Access::WRITE_OK).is_ok()
+}
+
+/// Makes the name of a file durable.
+pub fn sync_directory_of(path: &Path) {
+    // Some file systems cannot sync a directory. They keep names in another way.
+    let _ = File::open(directory_of(path)).and_then(|dir| dir.sync_all());
 }
 
 /// A file without a directory in its path is in the current one.
@@ -71,8 +172,8 @@ pub fn directory_of(path: &Path) -> &Path {
 }
 
 /// Makes a temporary file and locks it.
-fn temporary_in(dir: &Path) -> io::Result<NamedTempFile> {
-    let mode = fs::Permissions::from_mode(0o666);
+fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
+    let mode = Permissions::from_mode(mode);
     loop {
         let file = tempfile::Builder::new().prefix(TEMPORARY).permissions(mode.clone()).tempfile_in(dir)?;
         // A file system without locks gives an error here, and also to the processes that remove files.
@@ -100,8 +201,6 @@ fn remove_abandoned(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
     use super::*;
 
     #[test]
