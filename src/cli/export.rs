@@ -4,12 +4,13 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_client::{Client, Key, KeyRange, KeyValue, ReadOptions};
+use bellwether_client::{Client, Key, KeyRange, ReadOptions};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
 use super::endpoints::{self, Call, Endpoints};
-use super::formats::{FileFormat, PAGE_ROWS, Writer};
+use super::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
+use super::output::shell;
 use super::target::Target;
 use super::{Failure, cannot, output};
 
@@ -20,9 +21,11 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether export config/ --format yaml       print all keys below config/
   bellwether export --file keys.jsonl           save all keys, exactly as they are
+  bellwether export app/ --format docker-env    print variables for `docker run --env-file`
 
-All keys are those of one revision. `bellwether import` reads the same formats. Leases are left out, so a key that \
-had one stays forever after an import. `bellwether snapshot save` saves everything, also the history.";
+All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
+would not restore a name or a value. Leases are left out, so a key that had one stays forever after an import. \
+`bellwether snapshot save` saves everything, also the history.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -51,13 +54,6 @@ pub struct Export {
     endpoints: Endpoints,
 }
 
-/// Counts what an import from this file would not give back.
-#[derive(Default)]
-struct Losses {
-    objects: u64,
-    leases: u64,
-}
-
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
@@ -74,12 +70,15 @@ impl Export {
         let mut pages = client.pages(&KeyRange::prefix(&self.prefix), &options).with_rows(PAGE_ROWS);
         let mut out = Out::open(self.file.as_deref())?;
         let (mut writer, mut text) = (Writer::new(self.format(), self.flat), String::new());
-        let (mut count, mut revision, mut losses, mut bar) = (0, 0, Losses::default(), None);
+        let mut losses = Losses::new(self.format(), self.flat);
+        let (mut count, mut leases, mut revision, mut bar) = (0, 0, 0, None);
         while let Some(page) = pages.next().await? {
             let bar = bar.get_or_insert_with(|| out.progress(page.count as u64));
             for entry in &page.entries {
-                writer.add(&self.name(&entry.key), &entry.value, &mut text)?;
-                losses.note(entry, matches!(writer, Writer::Nested(_)) && !self.flat);
+                let name = self.name(&entry.key);
+                writer.add(&name, &entry.value, &mut text)?;
+                losses.check(&entry.key, &name, &entry.value);
+                leases += u64::from(entry.lease.is_some());
             }
             // Another format may fail at a later key, and half an object is of no use on standard output.
             if self.format() == FileFormat::Jsonl || out.is_file() {
@@ -93,12 +92,30 @@ impl Export {
         if let Some(bar) = bar {
             bar.finish_and_clear();
         }
-        losses.report();
+
+        losses.notes().iter().for_each(|loss| output::note(format_args!("note: {loss}")));
+        if leases > 0 {
+            output::note(format_args!("note: {leases} keys have a lease, which the export leaves out"));
+        }
+        if out.is_file() {
+            self.note_flags_of_import();
+        }
         let goes_back = match self.left_out() {
             "" => String::new(),
-            prefix => format!(", to import with --prefix {}", output::cell(prefix)),
+            prefix => format!(", to import with {}", shell::flag("--prefix", prefix)),
         };
         out.finish(format_args!("{count} keys at revision {revision}{goes_back}"))
+    }
+
+    /// Names the flags without which an import would read the file in another way.
+    fn note_flags_of_import(&self) {
+        let format = self.format();
+        if self.file.as_deref().is_some_and(|file| FileFormat::of(file) != format) {
+            output::note(format_args!("note: an import of this file needs --format {}", format.name()));
+        }
+        if self.flat && matches!(format, FileFormat::Json | FileFormat::Yaml) {
+            output::note("note: an import of this file needs --flat");
+        }
     }
 
     /// The name of a key in the file.
@@ -119,27 +136,6 @@ fn left_out(prefix: &str) -> &str {
         return prefix;
     }
     &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)]
-}
-
-impl Losses {
-    fn note(&mut self, entry: &KeyValue, is_nested: bool) {
-        let value = entry.value.as_bytes();
-        self.objects += u64::from(is_nested && value.starts_with(b"{") && value != b"{}");
-        self.leases += u64::from(entry.lease.is_some());
-    }
-
-    fn report(&self) {
-        let Self { objects, leases } = self;
-        if *objects > 0 {
-            output::note(format_args!(
-                "note: {objects} values are objects, and an import makes a key of each of their fields. \
-                 To keep them, export and import with --flat"
-            ));
-        }
-        if *leases > 0 {
-            output::note(format_args!("note: {leases} keys have a lease, which the export leaves out"));
-        }
-    }
 }
 
 /// The place of an export.

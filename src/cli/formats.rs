@@ -6,11 +6,16 @@
 //! | JSON Lines | `{"key":"db/host","value":"a"}` and `{"key":"db/port","value":1}` |
 //! | YAML | as JSON |
 //! | .env | `DB_HOST=a` and `DB_PORT=1` |
+//! | Docker's .env | the same, but never with quotes |
 //!
 //! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
-//! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`.
+//! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
+//! what a format does not keep.
 
+mod docker;
 mod env;
+pub mod json;
+mod losses;
 mod nested;
 mod yaml;
 
@@ -20,8 +25,10 @@ use std::path::Path;
 
 use bellwether_client::{Key, KeyValue, Value};
 use clap::ValueEnum;
+use serde_json::value::RawValue;
 
-use self::nested::{Nested, Style};
+pub use self::losses::Losses;
+use self::nested::{Lines, Nested, Style};
 use super::Failure;
 use crate::api::surfaces::params::MAX_ROWS;
 
@@ -37,8 +44,10 @@ pub enum FileFormat {
     Jsonl,
     /// As json, but in YAML
     Yaml,
-    /// NAME=value in each line
+    /// NAME=value in each line, with quotes as for a shell
     Env,
+    /// As env, but without quotes, for `docker run --env-file`
+    DockerEnv,
 }
 
 impl FileFormat {
@@ -65,6 +74,7 @@ pub enum Writer {
     Lines,
     Nested(Nested),
     Env(env::Names),
+    DockerEnv(env::Names),
 }
 
 impl Writer {
@@ -75,6 +85,7 @@ impl Writer {
             FileFormat::Yaml => Self::Nested(Nested::new(Style::Yaml, is_flat)),
             FileFormat::Jsonl => Self::Lines,
             FileFormat::Env => Self::Env(env::Names::default()),
+            FileFormat::DockerEnv => Self::DockerEnv(env::Names::default()),
         }
     }
 
@@ -93,6 +104,10 @@ impl Writer {
                     &String::from_utf8_lossy(&value.plain()),
                     is_string(value),
                 )?);
+            }
+            Self::DockerEnv(names) => {
+                let (key, _) = as_text(name, value)?;
+                text.push_str(&docker::line(names, key, value)?);
             }
         }
         Ok(())
@@ -141,6 +156,15 @@ pub struct Entry {
     pub line: Option<usize>,
 }
 
+/// The text of a file. An error names the line and the encoding.
+pub fn decode_file(bytes: &[u8]) -> Result<&str, String> {
+    decode(bytes).map_err(|why| {
+        let valid = std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), str::len);
+        let before = bytes[..valid].iter().take_while(|byte| **byte != 0);
+        format!("line {}: {why}", before.filter(|byte| **byte == b'\n').count() + 1)
+    })
+}
+
 /// The text of a file or a line. An error names the encoding.
 pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
     // No format allows a zero byte, and most UTF-16 has many.
@@ -150,17 +174,29 @@ pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
             Err("it is UTF-16 with missing bytes")
         }
         _ if bytes.contains(&0) => Err("it seems to be UTF-16 without a byte-order mark; save it as UTF-8"),
-        _ => Err("it is not UTF-8"),
+        _ => Err("it is not UTF-8; save it as UTF-8"),
     }
 }
 
 /// Reads all keys of a file. An error names the line.
 pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
     match format {
-        FileFormat::Json => nested::read(text, is_flat),
-        FileFormat::Yaml => nested::read(&yaml::to_json(text)?, is_flat),
-        FileFormat::Env => env::read(text),
+        FileFormat::Json => nested::read(text, &Lines::of(text), is_flat),
+        FileFormat::Yaml => {
+            yaml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, is_flat))
+        }
+        FileFormat::Env => env::read(&with_line_feeds(text)),
+        FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
         FileFormat::Jsonl => read_lines(text.as_bytes()).collect(),
+    }
+}
+
+/// The text as if it had been saved with line feeds. In a file that has those, a carriage return is part of a value.
+fn with_line_feeds(text: &str) -> Cow<'_, str> {
+    match (text.matches('\n').count(), text.matches("\r\n").count()) {
+        (0, _) => text.replace('\r', "\n").into(),
+        (all, windows) if all == windows => text.replace("\r\n", "\n").into(),
+        _ => text.into(),
     }
 }
 
@@ -181,7 +217,16 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let read = KeyValue::from_json(text).map_err(|error| error.to_string())?;
+    let read = KeyValue::from_json(text).map_err(|error| match serde_json::from_str::<&RawValue>(text) {
+        _ if text.starts_with('[') => {
+            "JSON Lines have one object in each line, and no array around them".to_owned()
+        }
+        _ if text.contains("}\r") => {
+            "the line ends are carriage returns; save the file with line feeds".to_owned()
+        }
+        Ok(_) => error.to_string(),
+        Err(syntax) => json::cause(text, &syntax),
+    })?;
     let key = read.key.as_str().ok_or("only clients of etcd can write a key that is not text")?;
     Ok(Some(Entry { key: key.to_owned(), value: read.value, line: Some(line) }))
 }
@@ -191,7 +236,7 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
 fn unquoted(text: &str) -> Value {
     let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     match Value::json(text) {
-        Ok(value) if is_number || matches!(text, "true" | "false" | "null") => value,
+        Ok(value) if (is_number && text == text.trim()) || matches!(text, "true" | "false" | "null") => value,
         _ => Value::string(text),
     }
 }
@@ -201,6 +246,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed, TestRunner};
 
     use super::*;
 
@@ -251,6 +297,7 @@ mod tests {
             "db:\n  host: \"a b\"\n  ports:\n    \"1\": 5432\n    \"2\": null\n\"on\": 1.00\n"
         );
         assert_eq!(text(FileFormat::Env), "DB_HOST='a b'\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
+        assert_eq!(text(FileFormat::DockerEnv), "DB_HOST=a b\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
         assert!(text(FileFormat::Jsonl).starts_with("{\"key\":\"db/host\",\"value\":\"a b\"}\n"));
         for format in [FileFormat::Json, FileFormat::Yaml] {
             assert_eq!(write(format, false, &BTreeMap::new()).expect("text"), "{}\n");
@@ -289,6 +336,15 @@ mod tests {
             (FileFormat::Jsonl, "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\"}"),
             (FileFormat::Yaml, "a: 1\nb: \"\\q\""),
             (FileFormat::Yaml, "a: &x 1\nb: *x"),
+            (FileFormat::Json, "{\"a\":{\"b\":1},\n\"\\u0061\":{\"c\":1}}"),
+            (FileFormat::Json, "{\"a\":{\"b\":1,\n\"b\":1}}"),
+            (FileFormat::Json, "{\"a\":{\n\"\\ud800\":1}}"),
+            (FileFormat::Json, "\n[1]"),
+            (FileFormat::Yaml, "# list\n- 1"),
+            (FileFormat::Yaml, "a: [{1: a,\n  '1': b}]"),
+            (FileFormat::Yaml, "a: 1\nb: !secret x"),
+            (FileFormat::DockerEnv, "A=1\nB"),
+            (FileFormat::Env, "A=1\rB"),
             (FileFormat::Env, "A=1\nB"),
             (FileFormat::Env, "A=1\nB=\"x\nC=1"),
         ] {
@@ -324,6 +380,79 @@ mod tests {
             Value::Json(format!("[{{}},\n {{\"a\": [{}]}}]", parts.join(", ")))
         };
         proptest::collection::vec(value(), 0..3).prop_map(json)
+    }
+
+    /// Names and values that one format or another does not keep.
+    fn any_keys() -> impl Strategy<Value = BTreeMap<String, Value>> {
+        let long = || (1000..1100_usize).prop_map(|length| "n".repeat(length));
+        let name = prop_oneof![
+            "[A-C_]{1,2}",
+            "[aA1/ .#=é\"\n]{0,4}",
+            long(),
+            long().prop_map(|name| name + "/a"),
+            ".{1,3}"
+        ];
+        let field = prop_oneof!["[ab/]{0,2}", long()];
+        let object = proptest::collection::vec((field, value()), 0..3).prop_map(|fields| {
+            let field = |(name, value): &(String, Value)| format!("{name:?}: {}", value.to_json().0);
+            Value::Json(format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(",")))
+        });
+        let text = "[a-c ]{0,4}".prop_map(Value::bytes);
+        let tricky = "[ 1a'\"#$\r\n\u{feff}\u{ffff}]{0,3}".prop_map(|text| Value::string(&text));
+        proptest::collection::btree_map(name, prop_oneof![value(), tricky, compound(), object, text], 0..3)
+    }
+
+    fn is_same(one: &BTreeMap<String, Value>, other: &BTreeMap<String, Value>) -> bool {
+        let text = |value: &Value| String::from_utf8_lossy(value.as_bytes()).into_owned();
+        let is_same = |(one, other): (&Value, &Value)| match one {
+            Value::Json(json) => json::is_same(json, &text(other)),
+            Value::Bytes(bytes) => bytes == other.as_bytes(),
+        };
+        one.keys().eq(other.keys()) && one.values().zip(other.values()).all(is_same)
+    }
+
+    #[test]
+    fn an_export_comes_back_unless_it_warns() {
+        let seed = std::env::var("TEST_SEED")
+            .map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
+        println!("TEST_SEED={seed}");
+        let config = Config {
+            cases: 500,
+            rng_seed: RngSeed::Fixed(seed),
+            failure_persistence: None,
+            ..Config::default()
+        };
+        let outcome = TestRunner::new(config).run(&(any_keys(), any::<bool>()), |(keys, is_flat)| {
+            for &format in FileFormat::value_variants() {
+                let Ok(text) = write(format, is_flat, &keys) else { continue };
+                let mut losses = Losses::new(format, is_flat);
+                for (key, value) in &keys {
+                    losses.check(&Key::from(key.as_str()), &Key::from(key.as_str()), value);
+                }
+                let read = decode_file(text.as_bytes()).and_then(|text| read(format, text, is_flat));
+                let back =
+                    read.map(|entries| entries.into_iter().map(|entry| (entry.key, entry.value)).collect());
+                let comes_back = back.is_ok_and(|back| is_same(&keys, &back));
+                prop_assert_eq!(
+                    comes_back,
+                    losses.notes().is_empty(),
+                    "{:?}: {:?}\n{}",
+                    format,
+                    losses.notes(),
+                    text
+                );
+            }
+            Ok(())
+        });
+        outcome.expect("a warning for each loss, and for nothing else");
+    }
+
+    #[test]
+    fn yaml_has_names_of_any_length() {
+        let long = "n".repeat(1_100);
+        let keys = keys(&[(&format!("a/{long}/b"), "1"), (&long, &format!("[{{\"{long}\" :2}}]"))]);
+        let text = write(FileFormat::Yaml, false, &keys).expect("text");
+        assert!(is_same(&keys, &read_back(FileFormat::Yaml, false, &text)), "{text}");
     }
 
     proptest! {

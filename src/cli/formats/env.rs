@@ -21,6 +21,11 @@ pub struct Names(BTreeMap<String, String>);
 impl Names {
     /// The line for a key. `text` is a string without its quotes, or other JSON.
     pub fn line(&mut self, key: &str, text: &str, is_string: bool) -> Result<String, Failure> {
+        Ok(format!("{}={}\n", self.add(key, text)?, quoted(text, is_string)))
+    }
+
+    /// The name of the variable for a key with this value.
+    pub fn add(&mut self, key: &str, text: &str) -> Result<String, Failure> {
         let name = name_of(key);
         if text.contains('\0') {
             return Err(Failure::error(format!(
@@ -31,7 +36,7 @@ impl Names {
             let failure = Failure::error(format!("the keys {other:?} and {key:?} would both become {name}"));
             return Err(failure.hint("use another format, or export fewer keys"));
         }
-        Ok(format!("{name}={}\n", quoted(text, is_string)))
+        Ok(name)
     }
 }
 
@@ -85,7 +90,7 @@ fn read_value(text: &str) -> Result<(Value, &str), &'static str> {
     let start = text.trim_start_matches([' ', '\t']);
     let Some(quote @ ('"' | '\'')) = start.chars().next() else {
         let (line, after) = next_line(text);
-        let value = line.split(" #").next().unwrap_or_default();
+        let value = line.split(" #").flat_map(|value| value.split("\t#")).next().unwrap_or_default();
         return Ok((unquoted(value.trim()), after));
     };
     let (value, after) = read_quoted(&start[1..], quote).ok_or("the quote has no end")?;
@@ -119,7 +124,7 @@ mod tests {
     #[test]
     fn files_are_read_as_people_write_them() {
         let text = "# comment\r\n\r\nexport A=1 # one\r\nEMPTY=\r\nNOTHING= # yes\nB = 'it #1'  # x\n\
-                    C=\"a\\n\\\"b\\\"\nc\\d\"\nURL=http://a/?b=c#d\nZIP=01234\nT=true";
+                    C=\"a\\n\\\"b\\\"\nc\\d\"\nURL=http://a/?b=c#d\nZIP=01234\t# tab\nT=true";
         let entries = read(text).expect("valid");
         let found: Vec<_> = entries
             .iter()

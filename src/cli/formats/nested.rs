@@ -4,12 +4,15 @@
 //! come, and only the names of the open objects are in memory.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bellwether_client::Value;
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{Entry, Failure, yaml};
 use crate::api::http::MAX_KEY_BYTES;
+use crate::cli::output;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
@@ -84,7 +87,11 @@ impl Nested {
             }
             Style::Yaml => {
                 let line_end = if self.is_first && depth == 0 { "" } else { "\n" };
-                text.push_str(&format!("{line_end}{}{}:", indent(depth), yaml::name(name)));
+                let (indent, name) = (indent(depth), yaml::name(name));
+                text.push_str(&match yaml::is_long(&name) {
+                    true => format!("{line_end}{indent}? {name}\n{indent}:"),
+                    false => format!("{line_end}{indent}{name}:"),
+                });
             }
         }
     }
@@ -113,33 +120,90 @@ fn indent(depth: usize) -> String {
     "  ".repeat(depth)
 }
 
-/// Reads the keys of an object. An empty object is a value. With `is_flat`, all objects are.
-pub fn read(json: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
-    let mut entries = Vec::new();
-    let mut add = |key: String, json: &str| {
-        entries.push(Entry { key, value: Value::Json(json.to_owned()), line: None });
-    };
-    let mut objects = vec![(String::new(), json)];
-    while let Some((prefix, object)) = objects.pop() {
-        let fields: BTreeMap<String, &RawValue> =
-            serde_json::from_str(object).map_err(|error| error.to_string())?;
-        if let (true, Some(key)) = (fields.is_empty(), prefix.strip_suffix('/')) {
-            add(key.to_owned(), "{}");
+/// The lines of a file for the places in its JSON: each offset with the line that applies from there on.
+#[derive(Default)]
+pub struct Lines(pub Vec<(usize, usize)>);
+
+impl Lines {
+    /// The lines of a file that is JSON itself.
+    pub fn of(json: &str) -> Self {
+        Self(json.match_indices('\n').map(|(offset, _)| offset).zip(2..).collect())
+    }
+
+    /// The line in which `part`, a slice of `json`, begins.
+    fn find(&self, json: &str, part: &RawValue) -> usize {
+        let offset = part.get().as_ptr().addr() - json.as_ptr().addr();
+        self.0[..self.0.partition_point(|(from, _)| *from <= offset)].last().map_or(1, |(_, line)| *line)
+    }
+}
+
+/// The names and values of an object. A map would keep only one of two fields with the same name.
+struct Fields<'a>(Vec<(&'a RawValue, &'a RawValue)>);
+
+impl<'a> Visitor<'a> for Fields<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some(field) = fields.next_entry()? {
+            self.0.push(field);
         }
+        Ok(self)
+    }
+}
+
+/// The reason for refusing a name that an object has already. Most readers would silently drop the first value.
+pub fn twice(name: &str, first_line: usize) -> String {
+    format!(
+        "the name {:?} appears twice, first in line {first_line}; merge the two, or remove one",
+        output::excerpt(name)
+    )
+}
+
+/// Reads the keys of an object. An empty object is a value. With `is_flat`, all objects are.
+pub fn read(json: &str, lines: &Lines, is_flat: bool) -> Result<Vec<Entry>, String> {
+    let (mut entries, mut objects) = (Vec::new(), vec![(String::new(), super::json::check(json)?)]);
+    let mut add = |key: String, value: &str, line: usize| {
+        entries.push(Entry { key, value: Value::Json(value.to_owned()), line: Some(line) });
+    };
+    while let Some((prefix, object)) = objects.pop() {
+        let line = lines.find(json, object);
+        let fields = serde_json::Deserializer::from_str(object.get()).deserialize_map(Fields(Vec::new()));
+        let Fields(fields) = fields.map_err(|_| {
+            format!("line {line}: expected names with their values, not a list or a single value")
+        })?;
+        if let (true, Some(key)) = (fields.is_empty(), prefix.strip_suffix('/')) {
+            add(key.to_owned(), "{}", line);
+        }
+
+        let mut names = BTreeMap::new();
         for (name, value) in fields {
-            let (key, value) = (format!("{prefix}{name}"), value.get());
+            let line = lines.find(json, name);
+            let name: String = serde_json::from_str(name.get())
+                .map_err(|_| format!("line {line}: the name {name} has half a character"))?;
+            let key = format!("{prefix}{name}");
+            if let Some(first) = names.insert(name, line) {
+                return Err(format!("line {line}: {}", twice(&key, first)));
+            }
             // No server accepts a longer key. Without this limit, a deep object would take forever.
-            let is_parent = value.starts_with('{') && !is_flat && key.len() <= MAX_KEY_BYTES;
-            if is_parent { objects.push((key + "/", value)) } else { add(key, value) }
+            let is_parent = value.get().starts_with('{') && !is_flat && key.len() <= MAX_KEY_BYTES;
+            if is_parent { objects.push((key + "/", value)) } else { add(key, value.get(), line) }
         }
     }
-    entries.sort_by(|a, b| a.key.cmp(&b.key));
+    entries.sort_by(|a, b| (&a.key, a.line).cmp(&(&b.key, b.line)));
     Ok(entries)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(json: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
+        super::read(json, &Lines::of(json), is_flat)
+    }
 
     fn keys(json: &str, is_flat: bool) -> Vec<(String, String)> {
         let text = |value: &Value| String::from_utf8_lossy(value.as_bytes()).into_owned();

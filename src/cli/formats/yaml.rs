@@ -1,8 +1,12 @@
 //! YAML. Its values are written as JSON, which is YAML, too. A file is read by turning it into JSON.
 
-use bellwether_client::Value;
-use saphyr_parser::{Event, Parser, ScalarStyle};
+use std::collections::BTreeMap;
 
+use bellwether_client::Value;
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
+
+use super::json::{self, Part};
+use super::nested::{Lines, twice};
 use super::unquoted;
 use crate::cli::output;
 
@@ -17,16 +21,26 @@ pub fn name(name: &str) -> String {
     if is_plain { name.to_owned() } else { string(name) }
 }
 
+/// Whether a name needs a `?` before it. Without one, a parser looks only 1024 characters ahead for the colon.
+pub fn is_long(written: &str) -> bool {
+    written.len() > 1000
+}
+
 /// The value of a field in one line, after the name.
 pub fn value(json: &str) -> Result<String, serde_json::Error> {
-    let (mut yaml, mut rest) = (" ".to_owned(), json);
-    while let Some(start) = rest.find('"') {
-        yaml.push_str(&rest[..start].replace(['\n', '\r', '\t'], " "));
-        let mut strings = serde_json::Deserializer::from_str(&rest[start..]).into_iter::<String>();
-        yaml.push_str(&string(&strings.next().transpose()?.unwrap_or_default()));
-        rest = &rest[start + strings.byte_offset()..];
+    let (mut yaml, mut parts) = (" ".to_owned(), json::parts(json)?.into_iter().peekable());
+    while let Some(part) = parts.next() {
+        let text = match part {
+            Part::Other(text) => text.replace(['\n', '\r', '\t'], " "),
+            Part::String(text) => string(&text),
+        };
+        let is_name = matches!(parts.peek(), Some(Part::Other(next)) if next.trim_start().starts_with(':'));
+        if is_name && is_long(&text) {
+            yaml.push_str("? ");
+        }
+        yaml.push_str(&text);
     }
-    Ok(yaml + &rest.replace(['\n', '\r', '\t'], " "))
+    Ok(yaml)
 }
 
 /// Some programs refuse control characters, or take other characters for line ends. YAML has no pairs of escapes
@@ -37,42 +51,62 @@ fn string(text: &str) -> String {
         .replace('\u{2028}', "\\u2028")
         .replace('\u{2029}', "\\u2029")
         .replace('\u{feff}', "\\ufeff")
+        .replace('\u{fffe}', "\\ufffe")
+        .replace('\u{ffff}', "\\uffff")
 }
 
 /// An array or object that has begun.
+#[derive(Default)]
 struct Open {
     is_object: bool,
     /// The parts so far. In an object, names and values count.
     parts: usize,
+    /// The names so far, each with its line.
+    names: BTreeMap<String, usize>,
 }
 
 /// Turns a YAML document into JSON. Numbers keep their digits.
-pub fn to_json(text: &str) -> Result<String, String> {
-    let (mut json, mut open) = (String::new(), Vec::<Open>::new());
+pub fn to_json(text: &str) -> Result<(String, Lines), String> {
+    let (mut json, mut lines, mut open) = (String::new(), Lines::default(), Vec::<Open>::new());
     for event in Parser::new_from_str(text) {
-        let (event, span) =
-            event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
-        let refuse = |why: &str| Err(format!("line {}: {why}", span.start.line()));
+        let (event, span) = event.map_err(|error| syntax_error(text, &error))?;
+        let line = span.start.line();
+        let at_line = |why: &str| format!("line {line}: {why}");
         if let Event::SequenceEnd | Event::MappingEnd = event {
             json.push(if open.pop().is_some_and(|open| open.is_object) { '}' } else { ']' });
             continue;
         }
-        let is_name = open.last().is_some_and(|open| open.is_object && open.parts % 2 == 0);
-        let part = match event {
-            Event::Scalar(text, style, _, tag) => {
-                let is_plain = style == ScalarStyle::Plain && tag.is_none() && !is_name;
-                let value = if is_plain { plain(&text) } else { Value::string(&text) };
-                value.to_json().0.into_owned()
+
+        let names =
+            open.last_mut().filter(|open| open.is_object && open.parts % 2 == 0).map(|open| &mut open.names);
+        let part = match (event, names) {
+            // It looks like indentation, but would move the field out of its section.
+            (Event::Scalar(name, ScalarStyle::Plain, ..), Some(_)) if name.starts_with('\u{a0}') => {
+                Err(json::NO_BREAK_SPACE.to_owned())
             }
-            Event::SequenceStart(..) | Event::MappingStart(..) if is_name => {
-                return refuse("a name must be text");
+            (Event::Scalar(name, style, _, tag), Some(names)) => {
+                scalar(&name, style, tag.as_deref()).map_err(|why| at_line(&why))?;
+                if let Some(first) = names.insert(name.to_string(), line) {
+                    return Err(at_line(&twice(&name, first)));
+                }
+                Ok(serde_json::Value::from(name).to_string())
             }
-            Event::SequenceStart(..) => "[".to_owned(),
-            Event::MappingStart(..) => "{".to_owned(),
-            Event::Alias(_) => return refuse("aliases such as *name are not supported; repeat the value"),
-            Event::DocumentStart(_) if !json.is_empty() => return refuse("there is a second document"),
+            (Event::Scalar(text, style, _, tag), None) => {
+                scalar(&text, style, tag.as_deref()).map(|value| value.to_json().0.into_owned())
+            }
+            (Event::SequenceStart(..) | Event::MappingStart(..), Some(_)) => {
+                Err("a name must be text".to_owned())
+            }
+            (Event::SequenceStart(_, tag), None) => collection("[", "seq", tag.as_deref()),
+            (Event::MappingStart(_, tag), None) => collection("{", "map", tag.as_deref()),
+            (Event::Alias(_), _) => {
+                Err("aliases such as *name are not supported; repeat the value".to_owned())
+            }
+            (Event::DocumentStart(_), _) if !json.is_empty() => Err("there is a second document".to_owned()),
             _ => continue,
         };
+        let part = part.map_err(|why| at_line(&why))?;
+
         if let Some(open) = open.last_mut() {
             json.push_str(match open.parts {
                 0 => "",
@@ -82,15 +116,94 @@ pub fn to_json(text: &str) -> Result<String, String> {
             open.parts += 1;
         }
         if part == "[" || part == "{" {
-            open.push(Open { is_object: part == "{", parts: 0 });
+            open.push(Open { is_object: part == "{", ..Open::default() });
         }
+        lines.0.push((json.len(), line));
         json.push_str(&part);
     }
     // A file with nothing but comments has no keys.
-    Ok(if json.is_empty() || json == "null" { "{}".to_owned() } else { json })
+    Ok((if json.is_empty() || json == "null" { "{}".to_owned() } else { json }, lines))
 }
 
-/// The value of a text without quotes.
+/// The parser often notices a mistake only in the next line, and cannot tell what an editor has put there.
+fn syntax_error(text: &str, error: &ScanError) -> String {
+    let cause = |(line, text): (usize, &str)| {
+        let cause = match text.trim_start_matches(' ') {
+            text if text.starts_with("```") => json::FENCE,
+            text if text.starts_with('\t') => "YAML is indented with spaces, not with tabs",
+            text if text.contains(":\u{a0}") => json::NO_BREAK_SPACE,
+            _ => return None,
+        };
+        Some(format!("line {line}: {cause}"))
+    };
+    let line = error.marker().line();
+    let near = (1..).zip(text.lines()).skip(line.saturating_sub(2)).take(2).find_map(cause);
+    near.unwrap_or_else(|| format!("line {line}: {}", error.info()))
+}
+
+/// The tag as people write it: `!!int`, `!Ref`, or `!` alone.
+fn spelled(tag: &Tag) -> String {
+    let whole = format!("{}{}", tag.handle, tag.suffix);
+    whole.strip_prefix("tag:yaml.org,2002:").map_or(whole.clone(), |name| format!("!!{name}"))
+}
+
+/// Other programs give their own tags a meaning, such as `!include`, so the value without its tag would be wrong.
+fn unknown(tag: &str) -> String {
+    format!("the tag {tag} is not supported here; remove it, or put it in quotes with the value")
+}
+
+fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result<String, String> {
+    match tag.map(spelled) {
+        Some(tag) if tag != "!" && tag.strip_prefix("!!") != Some(kind) => Err(unknown(&tag)),
+        _ => Ok(bracket.to_owned()),
+    }
+}
+
+fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+    let Some(tag) = tag.map(spelled) else {
+        return Ok(if style == ScalarStyle::Plain { plain(text) } else { Value::string(text) });
+    };
+    let one_of = |words: &[&[u8]]| Some(plain(text)).filter(|value| words.contains(&value.as_bytes()));
+    let value = match tag.as_str() {
+        "!" | "!!str" => Some(Value::string(text)),
+        "!!null" => one_of(&[b"null"]),
+        "!!bool" => one_of(&[b"true", b"false"]),
+        "!!int" => integer(text),
+        "!!float" => decimal(text),
+        _ => return Err(unknown(&tag)),
+    };
+    value.ok_or_else(|| format!("{:?} is no {tag} that JSON can hold", output::excerpt(text)))
+}
+
+fn integer(text: &str) -> Option<Value> {
+    let in_base = |digits: &str, base| {
+        let number = u128::from_str_radix(digits, base).ok().filter(|_| !digits.starts_with('+'));
+        number.map(|number| Value::Json(number.to_string()))
+    };
+    match text.split_at_checked(2) {
+        Some(("0x", digits)) => in_base(digits, 16),
+        Some(("0o", digits)) => in_base(digits, 8),
+        _ => decimal(text).filter(|_| !text.contains(['.', 'e', 'E'])),
+    }
+}
+
+/// Writes a number as JSON demands, with all its digits: `+.50` becomes `0.50`.
+fn decimal(text: &str) -> Option<Value> {
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let (digits, exponent) = unsigned.split_at(unsigned.find(['e', 'E']).unwrap_or(unsigned.len()));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let all = [whole, fraction].concat();
+    if all.is_empty() || !all.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+
+    let (whole, point) = (whole.trim_start_matches('0'), if fraction.is_empty() { "" } else { "." });
+    Value::json(&format!("{sign}{whole:0>1}{point}{fraction}{exponent}")).ok()
+}
+
+/// The value of a text without quotes. Unlike in the core schema, a number that JSON cannot write with the same
+/// characters is text: `007` and `+49301234` are more often a code than a number.
 fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "Null" | "NULL" => unquoted("null"),
@@ -102,6 +215,72 @@ fn plain(text: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn to_json(text: &str) -> Result<String, String> {
+        super::to_json(text).map(|(json, _)| json)
+    }
+
+    #[test]
+    fn an_error_names_what_an_editor_has_put_there() {
+        for (yaml, start) in [
+            ("a:\n\tb: 1\n", "line 2: YAML is indented with spaces"),
+            ("a: 1\nb:\u{a0}2\nc: 3\n", "line 2: there is a no-break space"),
+            ("a:\n\u{a0}\u{a0}b: 1\n", "line 2: there is a no-break space"),
+            ("```yaml\na: 1\n```\n", "line 1: ``` belongs to Markdown"),
+        ] {
+            let why = to_json(yaml).expect_err(yaml);
+            assert!(why.starts_with(start), "{why}");
+        }
+    }
+
+    /// Section 10.3 of YAML 1.2.2.
+    #[test]
+    fn scalars_follow_the_core_schema() {
+        let value = |yaml: &str| to_json(&format!("- {yaml}")).map(|json| json[1..json.len() - 1].to_owned());
+        for (json, spellings) in [
+            ("null", &["", "~", "null", "Null", "NULL", "!!null ''", "!!null ~"][..]),
+            ("true", &["true", "True", "TRUE", "!!bool 'true'"]),
+            ("false", &["false", "False", "FALSE"]),
+            (
+                "31",
+                &[
+                    "31",
+                    "!!int '31'",
+                    "!!int 0x1F",
+                    "!!int 0o37",
+                    "!!int +031",
+                    "!!float 31.",
+                    "!<tag:yaml.org,2002:int> 31",
+                ],
+            ),
+            ("-0.50e3", &["-0.50e3", "!!float -.50e3"]),
+            ("\"31\"", &["'31'", "!!str 31", "! 31"]),
+            ("[{}]", &["!!seq [!!map {}]", "! [{}]"]),
+        ] {
+            spellings.iter().for_each(|yaml| assert_eq!(value(yaml).as_deref(), Ok(json), "{yaml}"));
+        }
+
+        let of_yaml_1_1 = ["yes", "off", "tRue", "1_000", "0b1", "1:30", "2001-12-14"];
+        let as_the_help_says = ["0x1F", "0o17", "007", "+1", ".5", "1.", ".inf", ".nan"];
+        for text in of_yaml_1_1.into_iter().chain(as_the_help_says) {
+            assert_eq!(value(text), Ok(format!("{text:?}")));
+        }
+
+        for bad in [
+            "!Ref a",
+            "!!binary AA==",
+            "!!set {a}",
+            "!x [1]",
+            "!!str [1]",
+            "!!int 1.5",
+            "!!bool yes",
+            "!!float .inf",
+            "{!x a: 1}",
+        ] {
+            let why = value(bad).expect_err(bad);
+            assert!(why.starts_with("line 1: ") && why.contains('!'), "{why}");
+        }
+    }
 
     #[test]
     fn files_are_read_as_people_write_them() {

@@ -38,7 +38,7 @@ impl Source {
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
-            let text = formats::decode(&bytes).map_err(str::to_owned);
+            let text = formats::decode_file(&bytes);
             let entries = text.and_then(|text| formats::read(format, text, is_flat));
             Content::Entries(entries.map_err(|why| {
                 let hint = format!("the file was read as {}; --format chooses another format", format.name());

@@ -114,11 +114,12 @@ async function importFile(file, folder, desk) {
   tell(`${count} imported.`);
 }
 
-/** The operations that store the keys of a file. If the file has a key twice, the last value counts. */
+/** The operations that store the keys of a file. A key that the file has twice is an error. */
 function readPuts(text, name, folder) {
   const puts = new Map();
   const add = (key, value, encoding) => {
     const put = `{"put":${JSON.stringify(folder + key)},"value":${value}${encoding ? `,"encoding":"${encoding}"` : ""}}`;
+    if (puts.has(key)) throw new Error(`the key ${JSON.stringify(key)} appears twice`);
     puts.set(key, put);
   };
   if (/\.(jsonl|ndjson)$/i.test(name)) {

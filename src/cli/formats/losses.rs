@@ -1,0 +1,100 @@
+//! Finds what an import would not give back from an export.
+//!
+//! No list of cases decides that, because it would miss one. Instead, each key is written to a file of its own, which
+//! the code of `import` then reads. For example, `db/host` comes back from `.env` as `DB_HOST`, so its name is lost.
+
+use std::collections::BTreeMap;
+
+use bellwether_client::{Key, Value};
+
+use super::{FileFormat, Writer, json, read};
+use crate::api::http::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use crate::cli::output;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Loss {
+    /// An import would refuse the file.
+    Refused,
+    Name,
+    /// An object becomes one key for each of its fields.
+    Split,
+    /// Text that is not JSON, as clients of etcd write it, becomes JSON.
+    Quoted,
+    Type,
+}
+
+pub struct Losses {
+    format: FileFormat,
+    is_flat: bool,
+    /// The number of keys with each loss, and the first of them.
+    found: BTreeMap<Loss, (u64, String)>,
+}
+
+impl Losses {
+    pub fn new(format: FileFormat, is_flat: bool) -> Self {
+        Self { format, is_flat, found: BTreeMap::new() }
+    }
+
+    /// Checks a key, which has this name in the file.
+    pub fn check(&mut self, key: &Key, name: &Key, value: &Value) {
+        // Only clients of etcd can write such keys and values.
+        let fits = key.as_bytes().len() <= MAX_KEY_BYTES && value.as_bytes().len() <= MAX_VALUE_BYTES;
+        let losses = if fits && name.as_str().is_some() { self.of(name, value) } else { vec![Loss::Refused] };
+        for loss in losses {
+            self.found.entry(loss).or_insert_with(|| (0, key.to_string())).0 += 1;
+        }
+    }
+
+    fn of(&self, name: &Key, value: &Value) -> Vec<Loss> {
+        // JSON Lines are exact, and the format of large exports.
+        if self.format == FileFormat::Jsonl {
+            return Vec::new();
+        }
+
+        let (mut writer, mut text) = (Writer::new(self.format, self.is_flat), String::new());
+        let written = writer.add(name, value, &mut text);
+        writer.end(&mut text);
+        let (Ok(()), Ok(entries)) = (written, read(self.format, &text, self.is_flat)) else {
+            return vec![Loss::Refused];
+        };
+
+        let is_nested = matches!(self.format, FileFormat::Json | FileFormat::Yaml);
+        let entry = match &entries[..] {
+            [entry] if !is_nested || *name == entry.key.as_str() => entry,
+            _ => return vec![Loss::Split],
+        };
+        let of_value = match value {
+            _ if entry.value.as_bytes().len() > MAX_VALUE_BYTES => Some(Loss::Refused),
+            Value::Bytes(_) => Some(Loss::Quoted),
+            Value::Json(text) => (!json::is_same(text, &entry.value.to_json().0)).then_some(Loss::Type),
+        };
+        (*name != entry.key.as_str()).then_some(Loss::Name).into_iter().chain(of_value).collect()
+    }
+
+    /// One sentence for each kind of loss.
+    pub fn notes(&self) -> Vec<String> {
+        const EXACT: &str = "--format jsonl keeps";
+        let note = |(loss, (count, first)): (&Loss, &(u64, String))| {
+            let keys = format!("{}, such as {:?}", output::keys(*count), output::excerpt(first));
+            match loss {
+                Loss::Refused => format!(
+                    "an import will refuse this file because of {keys}: a name or a value is too long, or is not \
+                     text. `bellwether snapshot save` keeps everything"
+                ),
+                Loss::Name => format!("an import will not restore the names of {keys}. {EXACT} them"),
+                Loss::Split => format!(
+                    "{count} values are objects, and an import makes a key of each of their fields. \
+                     To keep them, export and import with --flat"
+                ),
+                Loss::Quoted => {
+                    format!("an import will turn plain text into JSON strings in {keys}. {EXACT} it")
+                }
+                Loss::Type => format!(
+                    "an import will change the type of the value in {keys}, because the format has only text. \
+                     {EXACT} it"
+                ),
+            }
+        };
+        self.found.iter().map(note).collect()
+    }
+}
