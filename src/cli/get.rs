@@ -1,7 +1,10 @@
 //! `bellwether get`: prints only the value on standard output, so that other programs can read it.
 
-use bellwether_client::{Entry, KeyRange, KeyValue, Pages, ReadOptions, Value};
+pub mod aside;
 
+use bellwether_client::{Client, Entry, KeyRange, KeyValue, Pages, ReadOptions, Value};
+
+use self::aside::Expiring;
 use super::endpoints::{self, Call, Endpoints, ReadArgs};
 use super::formats::PAGE_ROWS;
 use super::output::{self, Format, FormatArgs, List};
@@ -45,19 +48,27 @@ impl Get {
         let options = ReadOptions { raw: format == Format::Raw, ..self.read.options() };
         if self.prefix {
             let pages = client.pages(&KeyRange::prefix(&self.key), &options).with_rows(PAGE_ROWS);
-            return endpoints::run(Call::Read, print_all(pages, format));
+            return endpoints::run(Call::Read, print_all(&client, pages, format));
         }
-        let read = async { Ok(client.get(&self.key, &options).await?) };
-        let entry = endpoints::run(Call::Read, read)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
-        output::bytes(&shown(&self.key, &entry, format))
+        endpoints::run(Call::Read, async {
+            let entry =
+                client.get(&self.key, &options).await?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+            output::bytes(&shown(&self.key, &entry, format))?;
+            let mut expiring = Expiring::for_format(format);
+            expiring.add(&self.key, entry.lease);
+            expiring.note(&client).await;
+            Ok(())
+        })
     }
 }
 
-async fn print_all(mut pages: Pages, format: Format) -> Result<(), Failure> {
-    let mut list = List::new(format);
+async fn print_all(client: &Client, mut pages: Pages, format: Format) -> Result<(), Failure> {
+    let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
     while let Some(page) = pages.next().await? {
         list.add(page.entries.iter().map(|entry| item(entry, format)))?;
+        page.entries.iter().for_each(|entry| expiring.add(&entry.key, entry.lease));
     }
+    expiring.note(client).await;
     list.end()
 }
 

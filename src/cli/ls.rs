@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::endpoints::{self, Call, Endpoints, ReadArgs};
 use super::formats::PAGE_ROWS;
+use super::get::aside::Expiring;
 use super::output::{self, Format, FormatArgs, List};
 use super::{Failure, complete};
 
@@ -70,14 +71,21 @@ impl Ls {
             pages = pages.with_rows(PAGE_ROWS);
         }
         let mut level = Level { depth: (!self.all).then_some(self.prefix.len()), open: None, left: 0 };
-        let mut list = List::new(format);
+        let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
         while let Some(page) = pages.next().await? {
-            list.add(level.add(page).iter().map(|item| item.shown(format, keys_only)))?;
+            let items = level.add(page);
+            list.add(items.iter().map(|item| item.shown(format, keys_only)))?;
+            for item in &items {
+                if let Item::Key(entry) = item {
+                    expiring.add(&entry.key, entry.lease);
+                }
+            }
             if let Some(start) = level.behind_open_prefix() {
                 pages.skip_to(start);
             }
         }
         list.add(level.open.map(Item::Prefix).iter().map(|item| item.shown(format, keys_only)))?;
+        expiring.note(client).await;
         list.end()
     }
 }

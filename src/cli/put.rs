@@ -5,6 +5,8 @@ use std::io::Read;
 use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
 
 use super::endpoints::{self, Call, Endpoints, WriteArgs};
+use super::formats::json;
+use super::get::aside;
 use super::{Failure, complete};
 use crate::api::http::{MAX_VALUE_BYTES, without_mark};
 
@@ -42,7 +44,7 @@ pub struct Put {
     if_absent: bool,
 
     /// Delete the key after this time unless it is written again, such as 30s or 12h. `keep` leaves a key the
-    /// time that it has
+    /// time that it has. Without this flag, the key loses its time
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     ttl: Option<Ttl>,
 
@@ -66,9 +68,14 @@ impl Put {
             options.condition = Condition::IfAbsent;
         }
         options.ttl = self.lease.map(Ttl::Lease).or(self.ttl).unwrap_or_default();
-        let put = async { client.put(&self.key, value, &options).await.map_err(|error| self.failed(error)) };
-        let written = endpoints::run(Call::Write, put)?;
-        super::del::print_written(&written, &self.key, self.write.json)
+        endpoints::run(Call::Write, async {
+            let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
+            super::del::print_written(&written, &self.key, self.write.json)?;
+            if options.ttl == Ttl::Forever && !self.if_absent {
+                aside::note_removed_ttl(&client, &self.key, &written).await;
+            }
+            Ok(())
+        })
     }
 
     fn failed(&self, error: Error) -> Failure {
@@ -94,7 +101,10 @@ impl Put {
             .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
         match self.string {
             true => Ok(Value::string(&text)),
-            false => Value::json(&text).map_err(|error| not_json(&text, &error)),
+            false => match json::check(&text) {
+                Ok(json) => Ok(Value::Json(json.get().to_owned())),
+                Err(why) => Err(not_json(&text, &why)),
+            },
         }
     }
 }
@@ -118,10 +128,10 @@ pub fn read_stdin() -> Result<Vec<u8>, Failure> {
 }
 
 /// A bare word is the usual mistake, because shells remove the quotes that JSON needs.
-fn not_json(text: &str, error: &dyn std::fmt::Display) -> Failure {
+fn not_json(text: &str, why: &str) -> Failure {
     /// A hint does not repeat longer values.
     const SHOWN_BYTES: usize = 40;
-    let failure = Failure::usage(format!("the value is {error}"));
+    let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
     if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
         return failure.hint("use --string to store text as a JSON string");
     }

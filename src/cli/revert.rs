@@ -55,11 +55,19 @@ impl Revert {
             ..WriteOptions::default()
         };
         let shown = output::cell(key);
+        // The revision before the last change is mostly that of another key, which `history` does not list.
+        let (when, revision) = match self.revision {
+            Some(named) => (format!("at revision {named}"), named),
+            None => (
+                format!("before revision {}", revision + 1),
+                old.as_ref().and_then(|old| old.revision).unwrap_or(revision),
+            ),
+        };
         match (old, present) {
             (None, None) => Err(Failure::key_not_found(key)),
             (None, Some(_)) => {
                 client.delete(key, &options).await?;
-                Ok(format!("{shown} was deleted, because it did not exist at revision {revision}"))
+                Ok(format!("{shown} was deleted, because it did not exist {when}"))
             }
             (Some(old), Some(present)) if old.value == present.value => {
                 Ok(format!("{shown} already has its value of revision {revision}"))

@@ -1,17 +1,23 @@
 //! `bellwether txn`: makes several changes at once, under conditions.
 
+mod conditions;
+
 use std::path::{Path, PathBuf};
 
 use bellwether_client::{
-    Compare, Is, KeyValue, Op, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
+    Client, KeyValue, LeaseId, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
 };
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use futures::future::join_all;
+use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::endpoints::{self, Call, Endpoints};
-use super::output::{self, Format, FormatArgs};
+use super::get::aside;
+use super::output::{self, Format, FormatArgs, shell};
 use super::put::read_stdin;
-use super::{Exit, Failure, cannot};
+use super::{Exit, Failure, cannot, formats};
 use crate::api::http::without_mark;
 
 const EXAMPLES: &str = "\
@@ -45,32 +51,44 @@ pub struct Txn {
 #[derive(Debug)]
 struct Parts(Vec<Part>);
 
+/// A condition or an operation, as `POST /v1/txn` takes it.
 #[derive(Clone, Debug)]
-enum Part {
-    If(Compare),
-    Then(Op),
-    Else(Op),
+struct Part {
+    list: &'static str,
+    json: String,
 }
+
+const IF: &str = "if";
+const THEN: &str = "then";
+const ELSE: &str = "else";
 
 /// The name of a flag, its value, its help, and the part that it adds.
 type Flag = (&'static str, &'static str, &'static str, fn(&str) -> Result<Part, String>);
 
 const FLAGS: [Flag; 10] = [
     ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| {
-        with_value(text).map(|(key, value)| Part::If(Compare::value(key, Is::Equal, &value)))
+        with_value(text).map(|(key, value)| condition(key, &value.to_fields()))
     }),
     ("if-revision", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
-        with_revision(text).map(|(key, revision)| Part::If(Compare::revision(key, Is::Equal, revision)))
+        with_revision(text).map(|(key, revision)| condition(key, &format!("\"revision\":{revision}")))
     }),
-    ("if-exists", "KEY", "Only if the key exists", |key| Ok(Part::If(Compare::exists(key)))),
-    ("if-missing", "KEY", "Only if the key does not exist", |key| Ok(Part::If(Compare::missing(key)))),
-    ("put", "KEY=JSON", "Store a value", |text| put(text).map(Part::Then)),
-    ("delete", "KEY", "Delete a key", |key| Ok(Part::Then(Op::delete(key)))),
-    ("get", "KEY", "Read a key", |key| Ok(Part::Then(Op::get(key)))),
-    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| put(text).map(Part::Else)),
-    ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(Part::Else(Op::delete(key)))),
-    ("else-get", "KEY", "Otherwise, read a key", |key| Ok(Part::Else(Op::get(key)))),
+    ("if-exists", "KEY", "Only if the key exists", |key| Ok(condition(key, "\"exists\":true"))),
+    ("if-missing", "KEY", "Only if the key does not exist", |key| Ok(condition(key, "\"exists\":false"))),
+    ("put", "KEY=JSON", "Store a value", |text| put(THEN, text)),
+    ("delete", "KEY", "Delete a key", |key| Ok(operation(THEN, "delete", key))),
+    ("get", "KEY", "Read a key", |key| Ok(operation(THEN, "get", key))),
+    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| put(ELSE, text)),
+    ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(operation(ELSE, "delete", key))),
+    ("else-get", "KEY", "Otherwise, read a key", |key| Ok(operation(ELSE, "get", key))),
 ];
+
+fn condition(key: &str, fields: &str) -> Part {
+    Part { list: IF, json: format!("{{\"key\":{},{fields}}}", json!(key)) }
+}
+
+fn operation(list: &'static str, name: &str, key: &str) -> Part {
+    Part { list, json: json!({ name: key }).to_string() }
+}
 
 /// Splits a text at its first `=`.
 fn split(text: &str) -> Result<(&str, &str), String> {
@@ -79,8 +97,11 @@ fn split(text: &str) -> Result<(&str, &str), String> {
 
 fn with_value(text: &str) -> Result<(&str, Value), String> {
     let (key, json) = split(text)?;
-    let value = Value::json(json);
-    Ok((key, value.map_err(|error| format!("the value is {error}; a text needs quotes: '{key}=\"text\"'"))?))
+    let not_json = |error| {
+        let example = format!("{key}=\"text\"");
+        format!("the value is {error}; a text needs quotes: {}", shell::word(&example))
+    };
+    Ok((key, Value::json(json).map_err(not_json)?))
 }
 
 fn with_revision(text: &str) -> Result<(&str, u64), String> {
@@ -88,8 +109,9 @@ fn with_revision(text: &str) -> Result<(&str, u64), String> {
     Ok((key, revision.parse().map_err(|_| format!("{revision:?} is no revision"))?))
 }
 
-fn put(text: &str) -> Result<Op, String> {
-    with_value(text).map(|(key, value)| Op::put(key, value))
+fn put(list: &'static str, text: &str) -> Result<Part, String> {
+    let (key, value) = with_value(text)?;
+    Ok(Part { list, json: format!("{{\"put\":{},{}}}", json!(key), value.to_fields()) })
 }
 
 impl Args for Parts {
@@ -125,39 +147,78 @@ impl FromArgMatches for Parts {
 impl Txn {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let txn = self.transaction()?;
-        let reply = async { Ok(client.txn(&txn, &WriteOptions::default()).await?) };
-        let reply = endpoints::run(Call::Write, reply)?;
-        print(&reply, self.format.format())?;
-        match reply.succeeded {
-            true => Ok(()),
-            false => Err(Failure::new(Exit::PreconditionFailed, "the conditions do not hold")),
-        }
+        let text = self.text()?;
+        let txn = Transaction::json(&text)
+            .map_err(|error| Failure::usage(format!("the transaction is {error}")))?;
+        endpoints::run(Call::Write, async {
+            let reply = client.txn(&txn, &WriteOptions::default()).await?;
+            print(&reply, self.format.format())?;
+            if let Ok(asked) = serde_json::from_str(&text) {
+                explain(&client, &asked, &reply).await;
+            }
+            match reply.succeeded {
+                true => Ok(()),
+                false => Err(Failure::new(Exit::PreconditionFailed, "the conditions do not hold")),
+            }
+        })
     }
 
-    fn transaction(&self) -> Result<Transaction, Failure> {
+    /// The transaction in JSON.
+    fn text(&self) -> Result<String, Failure> {
         if let Some(file) = &self.file {
             return read(file);
         }
         if self.parts.0.is_empty() {
             return Err(Failure::usage("the transaction is empty").hint("add flags such as --put, or a file"));
         }
-        Ok(self.parts.0.iter().cloned().fold(Transaction::new(), |txn, part| match part {
-            Part::If(condition) => txn.when(condition),
-            Part::Then(op) => txn.then(op),
-            Part::Else(op) => txn.otherwise(op),
-        }))
+        let list = |name: &str| {
+            let parts = self.parts.0.iter().filter(|part| part.list == name);
+            format!("\"{name}\":[{}]", parts.map(|part| part.json.as_str()).collect::<Vec<_>>().join(","))
+        };
+        Ok(format!("{{{}}}", [IF, THEN, ELSE].map(list).join(",")))
     }
 }
 
-fn read(file: &Path) -> Result<Transaction, Failure> {
+fn read(file: &Path) -> Result<String, Failure> {
     let bytes = match file.as_os_str() == "-" {
         true => read_stdin()?,
         false => std::fs::read(file).map_err(cannot("read", file))?,
     };
-    let text = String::from_utf8(without_mark(bytes.into()).into());
-    let text = text.map_err(|_| Failure::usage("the transaction is not UTF-8"))?;
-    Transaction::json(&text).map_err(|error| Failure::usage(format!("the transaction is {error}")))
+    let bytes = without_mark(bytes.into());
+    let json = formats::decode_file(&bytes).and_then(formats::json::check);
+    Ok(json
+        .map_err(|why| Failure::usage(format!("the transaction is not valid JSON: {why}")))?
+        .get()
+        .to_owned())
+}
+
+/// The parts of a transaction that notes are about.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Asked {
+    r#if: Vec<Box<RawValue>>,
+    then: Vec<Operation>,
+    r#else: Vec<Operation>,
+}
+
+#[derive(Deserialize)]
+struct Operation {
+    put: Option<String>,
+    lease: Option<LeaseId>,
+}
+
+/// Prints what the reply does not say: the conditions that failed, and the keys that lost their time to live.
+async fn explain(client: &Client, asked: &Asked, reply: &TxnReply) {
+    if !reply.succeeded {
+        conditions::failed(client, &asked.r#if, reply).await.iter().for_each(output::note);
+    }
+
+    let branch = if reply.succeeded { &asked.then } else { &asked.r#else };
+    let lost_ttl = async |operation: &Operation| {
+        let key = operation.put.as_ref().filter(|_| operation.lease.is_none())?;
+        aside::had_ttl(client, key, reply.revision?).await.then(|| aside::removed_ttl(key))
+    };
+    join_all(branch.iter().map(lost_ttl)).await.iter().flatten().for_each(output::note);
 }
 
 fn found(result: &OpReply) -> &[KeyValue] {
@@ -220,10 +281,13 @@ fn as_json(reply: &TxnReply) -> String {
 
 #[cfg(test)]
 mod tests {
+    use bellwether_client::{Compare, Is, Op};
+
     use super::*;
 
     fn transaction(arguments: &[&str]) -> Result<Transaction, Failure> {
-        crate::cli::parse::<Txn>(arguments).expect("parses").transaction()
+        let text = crate::cli::parse::<Txn>(arguments).expect("parses").text()?;
+        Ok(Transaction::json(&text).expect("a transaction"))
     }
 
     #[test]
