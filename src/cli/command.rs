@@ -3,81 +3,37 @@
 //! The command gets its facts in its environment and on standard input. No shell interprets them. It gets the
 //! signals that this process gets, and its exit code becomes the exit code of this process.
 //!
-//! If a lock is lost, everything that the command started must end, too. So the command has a process group of
-//! its own. Only a command that reads from a terminal stays in the group of this process, because a terminal
-//! gives its input and Ctrl-C to one group.
+//! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
+//! own. [`guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
+
+mod guard;
+mod signals;
+mod terminal;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
+use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
-use std::task::Poll;
 use std::time::Duration;
 
 use bellwether_client::Error;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group,
+    test_kill_process_group, waitid,
+};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{self, SignalKind};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{sleep, timeout};
 
-use super::Failure;
+use self::guard::Guard;
+pub use self::signals::Signals;
+use self::terminal::Terminal;
+use super::{Failure, output};
 
-/// The signals that the command gets, too.
-const PASSED_ON: [Signal; 6] =
-    [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+/// The time between SIGTERM and SIGKILL for a command that holds no lease.
+const GRACE: Duration = Duration::from_secs(5);
 /// How often to look whether all processes of a stopped command have ended.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-
-/// The signals to this process. While this exists, none of them ends the process.
-pub struct Signals {
-    streams: Vec<(Signal, unix::Signal)>,
-    /// The first signal that asked this process to end.
-    end: Option<Signal>,
-}
-
-impl Signals {
-    /// Needs a runtime.
-    pub fn listen() -> Result<Self, Failure> {
-        let listen = |signal: Signal| {
-            unix::signal(SignalKind::from_raw(signal.as_raw())).map(|stream| (signal, stream))
-        };
-        let streams: io::Result<_> = PASSED_ON.into_iter().map(listen).collect();
-        let streams = streams.map_err(|error| Failure::error(format!("cannot listen for signals: {error}")));
-        Ok(Self { streams: streams?, end: None })
-    }
-
-    pub async fn next(&mut self) -> Signal {
-        let signal = std::future::poll_fn(|context| {
-            for (signal, stream) in &mut self.streams {
-                if stream.poll_recv(context).is_ready() {
-                    return Poll::Ready(*signal);
-                }
-            }
-            Poll::Pending
-        })
-        .await;
-        if !matches!(signal, Signal::USR1 | Signal::USR2) {
-            self.end.get_or_insert(signal);
-        }
-        signal
-    }
-
-    /// Waits until this process is asked to end.
-    pub async fn until_end(&mut self) -> Failure {
-        loop {
-            if let Some(failure) = self.end() {
-                return failure;
-            }
-            self.next().await;
-        }
-    }
-
-    /// The failure of a process that was asked to end, if it was.
-    pub fn end(&self) -> Option<Failure> {
-        let signal = self.end?;
-        Some(Failure::passed(u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX)))
-    }
-}
 
 /// A command with its arguments, and what it is told.
 pub struct Job<'a> {
@@ -104,50 +60,75 @@ pub async fn run(
     stop: impl Future<Output = Error>,
     grace: Duration,
 ) -> Result<End, Failure> {
-    let mut running = Running::start(job)?;
+    let terminal = Terminal::open();
+    if terminal.is_some() {
+        signals.add(&[Signal::TSTP, Signal::CHILD])?;
+    }
+    let mut running = Running::start(job, terminal, grace)?;
+
     let mut stop = std::pin::pin!(stop);
-    let (reason, kill_at) = loop {
+    let end = loop {
         tokio::select! {
             biased;
-            status = running.child.wait() => return running.exit_code(status).map(End::Exited),
-            signal = signals.next() => running.pass_on(signal),
-            reason = &mut stop => break (reason, Instant::now() + grace),
+            status = running.child.wait() => break Ok(status),
+            signal = signals.next() => running.hear(signal),
+            reason = &mut stop => break Err(reason),
+            // A lock that has ended during the pause shows first, so the command does not go on without it.
+            () = sleep(LOOK_AGAIN), if running.is_paused => running.resume(),
         }
     };
-    running.signal(Signal::TERM);
-    // A paused process gets SIGTERM only after it continues.
-    running.signal(Signal::CONT);
-    let all_ended = async {
-        // An error means that the process is gone.
-        let _ = running.child.wait().await;
-        while running.has_others() {
-            sleep(LOOK_AGAIN).await;
+
+    let end = match end {
+        Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
+        Err(reason) => {
+            running.end_all(grace).await;
+            if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
+                terminal.restore_modes();
+            }
+            Ok(End::Stopped(reason))
         }
     };
-    tokio::select! {
-        () = all_ended => {}
-        () = sleep_until(kill_at) => {
-            running.signal(Signal::KILL);
-            let _ = running.child.wait().await;
-        }
+    if let Some(guard) = running.guard {
+        guard.dismiss();
     }
-    Ok(End::Stopped(reason))
+    end
+}
+
+/// Runs a command that holds no lease. It has failed also if a signal has interrupted it, whatever its exit code.
+pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
+    let program = job.command.first().map(|program| program.to_string_lossy()).unwrap_or_default();
+    let end = run(job, signals, std::future::pending(), GRACE).await?;
+    match (signals.end(), end) {
+        (Some(failure), _) => Err(failure),
+        (None, End::Exited(0)) => Ok(()),
+        (None, End::Exited(code)) => {
+            output::note(format_args!("{program} ended with exit code {code}"));
+            Err(Failure::passed(code))
+        }
+        (None, End::Stopped(error)) => Err(error.into()),
+    }
 }
 
 struct Running {
     child: Child,
-    pid: Option<Pid>,
+    /// The id of the command's first process, and of its group.
+    group: Pid,
     program: String,
-    /// The command has a process group of its own.
-    is_group: bool,
+    guard: Option<Guard>,
+    terminal: Option<Terminal>,
+    /// The command gets the terminal whenever it continues.
+    needs_terminal: bool,
+    /// The command waits until this process continues it.
+    is_paused: bool,
+    /// The command was sent SIGTERM. Many programs take a second one as the order to skip their cleanup.
+    is_terminated: bool,
 }
 
 impl Running {
-    fn start(job: Job<'_>) -> Result<Self, Failure> {
+    fn start(job: Job<'_>, terminal: Option<Terminal>, grace: Duration) -> Result<Self, Failure> {
         let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
-        let is_group = job.input.is_some() || !io::stdin().is_terminal();
         let mut command = Command::new(program);
-        command.args(args);
+        command.args(args).process_group(0);
         for (name, value) in job.env {
             match value {
                 Some(value) => command.env(name, value),
@@ -157,43 +138,143 @@ impl Running {
         if job.input.is_some() {
             command.stdin(Stdio::piped());
         }
-        if is_group {
-            command.process_group(0);
-        }
+
         let program = program.to_string_lossy().into_owned();
+        let unguarded = |error: &io::Error| {
+            output::note(format_args!(
+                "warning: {program} goes on if this process is killed: cannot run /bin/sh: {error}"
+            ));
+        };
+        let mut guard = Guard::start(grace).inspect_err(unguarded).ok();
         let mut child =
             command.spawn().map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+        let group =
+            child.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("nobody has waited for it yet");
+        if let Some(guard) = &mut guard {
+            guard.watch(group);
+        }
+
+        // Full-screen programs expect the foreground from the beginning.
+        let needs_terminal = job.input.is_none() && terminal.as_ref().is_some_and(Terminal::is_only_ours);
         if let (Some(mut stdin), Some(input)) = (child.stdin.take(), job.input) {
             // A command may end without reading its input.
             tokio::spawn(async move { drop(stdin.write_all(&input).await) });
         }
-        let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        Ok(Self { child, pid, program, is_group })
+        let mut running = Self {
+            child,
+            group,
+            program,
+            guard,
+            terminal,
+            needs_terminal,
+            is_paused: false,
+            is_terminated: false,
+        };
+        if needs_terminal {
+            running.resume();
+        }
+        Ok(running)
     }
 
-    /// Passes on a signal, unless the terminal has sent it to the command as well.
-    fn pass_on(&self, signal: Signal) {
-        if self.is_group || !matches!(signal, Signal::INT | Signal::QUIT) {
-            self.signal(signal);
+    /// Acts on a signal to this process.
+    fn hear(&mut self, signal: Signal) {
+        match signal {
+            Signal::CHILD => self.look_at_pause(),
+            // Nobody renews the lease while this process is suspended, so the command must pause, too.
+            Signal::TSTP => {
+                self.signal(signal);
+                self.take_terminal();
+                terminal::suspend();
+                self.is_paused = true;
+            }
+            Signal::USR1 | Signal::USR2 => self.signal(signal),
+            _ => self.ask_to_end(signal),
         }
     }
 
+    /// Finds out whether the terminal has paused the command, and why.
+    fn look_at_pause(&mut self) {
+        let status = waitid(WaitId::Pid(self.group), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+        let cause = status.ok().flatten().and_then(|status| status.stopping_signal());
+        let (Some(cause), Some(terminal)) = (cause.and_then(Signal::from_named_raw), &mut self.terminal)
+        else {
+            return;
+        };
+
+        // Whatever the terminal does to the command, it would have done to the whole job of the shell.
+        if matches!(cause, Signal::TTIN | Signal::TTOU) {
+            self.needs_terminal = true;
+            if terminal.lend(self.group) {
+                return self.resume();
+            }
+            let _ = kill_current_process_group(cause);
+            self.is_paused = true;
+        } else if terminal.belongs_to(self.group) {
+            let _ = kill_current_process_group(Signal::TSTP);
+        }
+    }
+
+    fn resume(&mut self) {
+        if let (true, Some(terminal)) = (self.needs_terminal, &mut self.terminal) {
+            terminal.lend(self.group);
+        }
+        self.signal(Signal::CONT);
+        self.is_paused = false;
+    }
+
+    /// Returns whether the command had the terminal.
+    fn take_terminal(&self) -> bool {
+        self.terminal.as_ref().is_some_and(|terminal| terminal.take_back(self.group))
+    }
+
     fn signal(&self, signal: Signal) {
-        let send = if self.is_group { kill_process_group } else { kill_process };
         // A failure means that the command has just ended.
-        let _ = self.pid.map(|pid| send(pid, signal));
+        let _ = kill_process_group(self.group, signal);
     }
 
-    /// Whether processes are left that the command has started.
-    fn has_others(&self) -> bool {
-        self.is_group && self.pid.is_some_and(|pid| test_kill_process_group(pid).is_ok())
+    fn ask_to_end(&mut self, signal: Signal) {
+        self.signal(signal);
+        // A paused process gets a signal only after it continues.
+        self.signal(Signal::CONT);
+        self.is_terminated |= signal == Signal::TERM;
     }
 
-    fn exit_code(&self, status: io::Result<ExitStatus>) -> Result<u8, Failure> {
-        use std::os::unix::process::ExitStatusExt;
+    /// Ends all processes of the command.
+    async fn end_all(&mut self, grace: Duration) {
+        if !self.is_terminated {
+            self.ask_to_end(Signal::TERM);
+        }
+        let all_ended = async {
+            // An error means that the process is gone.
+            let _ = self.child.wait().await;
+            while test_kill_process_group(self.group).is_ok() {
+                sleep(LOOK_AGAIN).await;
+            }
+        };
+        if timeout(grace, all_ended).await.is_err() {
+            self.signal(Signal::KILL);
+            let _ = self.child.wait().await;
+        }
+    }
+
+    /// Cleans up after the command's first process, and returns its exit code.
+    async fn after_exit(&mut self, status: io::Result<ExitStatus>, grace: Duration) -> Result<u8, Failure> {
+        let had_terminal = self.take_terminal();
         let status = status.map_err(|error| Failure::error(format!("{} is lost: {error}", self.program)))?;
-        let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
-        Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX))
+        let Some(signal) = status.signal() else {
+            return Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
+        };
+
+        // A killed script leaves its children behind, and they must not outlive the lock.
+        self.end_all(grace).await;
+        if let (true, Some(terminal)) = (had_terminal, &self.terminal) {
+            terminal.restore_modes();
+            // Ctrl-C has reached only the command, but is also meant for a script around this process.
+            if signal == Signal::INT.as_raw() {
+                let _ = kill_current_process_group(Signal::INT);
+            }
+        }
+        Ok(signals::exit_code(signal))
     }
 }
 

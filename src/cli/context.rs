@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bellwether_client::parse_endpoints;
 use serde::{Deserialize, Serialize};
 
+use super::target::Target;
 use super::{Failure, cannot, up};
 
 const FILE: &str = "bellwether.toml";
 const LOGINS: &str = "logins.json";
+/// The first port of `bellwether up` without `--port`.
+const DEFAULT_PORT: u16 = 4001;
 
 /// The nodes of a cluster, and the identity of the user there. Paths are relative to the file.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -75,7 +78,9 @@ impl Context {
         let text =
             toml::to_string(&Contexts { context: Some(name.to_owned()), known }).map_err(Failure::error)?;
         let file = dir.join(FILE);
-        fs::write(&file, text).map_err(cannot("write", &file))?;
+        Target::open(&file)
+            .and_then(|target| target.write(text.as_bytes()))
+            .map_err(cannot("write", &file))?;
         Ok(file)
     }
 
@@ -103,9 +108,38 @@ fn files() -> impl Iterator<Item = PathBuf> {
     places.map(|place| place.join(FILE)).filter(|file| file.is_file())
 }
 
+/// The nodes of the `bellwether up` of this directory, if they are not on the default ports.
+pub fn nodes_of_up() -> Option<String> {
+    /// A part of the file in which `up` remembers its cluster.
+    #[derive(Deserialize)]
+    struct Ports {
+        port: u16,
+        nodes: u16,
+        #[serde(default)]
+        added: u16,
+        #[serde(default)]
+        removed: Vec<u16>,
+    }
+
+    let text = fs::read(Path::new(up::DEFAULT_DIR).join("cluster.json")).ok()?;
+    let Ports { port, nodes, added, removed } = serde_json::from_slice(&text).ok()?;
+    // Saved logins belong to a list of nodes, so the list for the default port stays the same.
+    if port == DEFAULT_PORT {
+        return None;
+    }
+    let numbers = (1..=nodes.saturating_add(added)).filter(|number| !removed.contains(number));
+    let urls = numbers.map(|number| format!("http://127.0.0.1:{}", port.saturating_add(number - 1)));
+    Some(urls.collect::<Vec<_>>().join(","))
+}
+
 fn own_dir() -> Option<PathBuf> {
-    let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
-    let dir = configured.or_else(|| Some(std::env::home_dir()?.join(".config")));
+    user_dir("XDG_CONFIG_HOME", ".config")
+}
+
+/// Our directory in the one that the variable names, or else in `default` below the home directory.
+pub fn user_dir(variable: &str, default: &str) -> Option<PathBuf> {
+    let configured = std::env::var_os(variable).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let dir = configured.or_else(|| Some(std::env::home_dir()?.join(default)));
     dir.map(|dir| dir.join("bellwether"))
 }
 
@@ -155,15 +189,10 @@ impl Logins {
         }
         let dir = own_dir()
             .ok_or_else(|| Failure::error("the login cannot be saved: there is no home directory"))?;
-        let (file, new) = (dir.join(LOGINS), dir.join(format!("{LOGINS}.new")));
+        let file = dir.join(LOGINS);
         let text = serde_json::to_vec(&self).map_err(Failure::error)?;
-        let written = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).and_then(|()| {
-            // A file from an interrupted run may be readable by others.
-            let _ = fs::remove_file(&new);
-            let mut opened = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-            opened.write_all(&text)?;
-            fs::rename(&new, &file)
-        });
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        let written = made.and_then(|()| Target::open_private(&file)?.write(&text));
         written.map_err(cannot("write", &file))?;
         Ok(file)
     }

@@ -1,5 +1,5 @@
 //! The parts that all client commands share: the nodes of the cluster, the user, the time to wait, and a call
-//! that Ctrl-C can interrupt.
+//! that a signal can interrupt.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,12 @@ use std::time::Duration;
 use bellwether_client::{
     Ack as ClientAck, Client, Condition, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
 };
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
-use super::context::{Context, Logins};
+use super::command::Signals;
+use super::context::{Context, Logins, nodes_of_up};
 use super::{Exit, Failure, complete, users};
 use crate::types::Ack;
 
@@ -100,29 +102,18 @@ impl Endpoints {
     pub fn access(&self) -> Result<Access, Failure> {
         self.identity.access(self.endpoint.as_deref(), DEFAULT_ENDPOINTS)
     }
+
+    /// The URLs of the nodes. Asks for no password.
+    pub fn urls(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.identity.nodes(self.endpoint.as_deref(), DEFAULT_ENDPOINTS)?.0)
+    }
 }
 
 impl Identity {
-    /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any.
+    /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any, and no `bellwether up` has
+    /// run in this directory.
     pub fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
-        // The credentials of a context are only for the nodes of this context, unless the user names the
-        // context.
-        let context = match (&self.context, endpoints) {
-            (None, Some(_)) => None,
-            (name, _) => Context::find(name.as_deref())?,
-        };
-        let context = context.unwrap_or_default();
-        let certificate = match (self.cert.clone().or(context.cert), self.cert_key.clone().or(context.key)) {
-            (Some(cert), Some(key)) => Some((cert, key)),
-            (None, None) => None,
-            _ => return Err(Failure::usage("--cert and --key must be used together")),
-        };
-        let ca = self.cacert.clone().or(context.cacert);
-        let tls = Tls { ca, certificate, trusts_anybody: self.insecure_skip_tls_verify };
-        let urls = match endpoints {
-            None if !context.endpoints.is_empty() => parse_endpoints(&context.endpoints, tls.is_set())?,
-            named => parse_endpoints([named.unwrap_or(otherwise)], tls.is_set())?,
-        };
+        let (urls, tls, context) = self.nodes(endpoints, otherwise)?;
         let file = self.password_file.clone().or(context.password_file);
         let saved = Logins::read()?.find(&urls).cloned();
         let (mut password, mut token) = (None, None);
@@ -134,6 +125,35 @@ impl Identity {
             (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
         }
         Ok(Access { urls, password, token, tls })
+    }
+
+    /// The URLs of the nodes, the way to connect to them, and the context that says who the user is there.
+    fn nodes(
+        &self,
+        endpoints: Option<&str>,
+        otherwise: &str,
+    ) -> Result<(Vec<String>, Tls, Context), Failure> {
+        // The credentials of a context are only for the nodes of this context, unless the user names the
+        // context.
+        let context = match (&self.context, endpoints) {
+            (None, Some(_)) => None,
+            (name, _) => Context::find(name.as_deref())?,
+        };
+        let mut context = context.unwrap_or_default();
+        let certificate =
+            match (self.cert.clone().or(context.cert.take()), self.cert_key.clone().or(context.key.take())) {
+                (Some(cert), Some(key)) => Some((cert, key)),
+                (None, None) => None,
+                _ => return Err(Failure::usage("--cert and --key must be used together")),
+            };
+        let ca = self.cacert.clone().or(context.cacert.take());
+        let tls = Tls { ca, certificate, trusts_anybody: self.insecure_skip_tls_verify };
+        let urls = match endpoints {
+            Some(named) => parse_endpoints([named], tls.is_set())?,
+            None if !context.endpoints.is_empty() => parse_endpoints(&context.endpoints, tls.is_set())?,
+            None => parse_endpoints([nodes_of_up().as_deref().unwrap_or(otherwise)], tls.is_set())?,
+        };
+        Ok((urls, tls, context))
     }
 }
 
@@ -241,11 +261,19 @@ pub async fn until_signal<T>(
     call: Call,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
+    until_end(&mut Signals::ending()?, call, work).await
+}
+
+/// As [`until_signal`], for a command that must miss no signal between its steps.
+pub async fn until_end<T>(
+    signals: &mut Signals,
+    call: Call,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     tokio::select! {
         biased;
         outcome = work => outcome,
-        _ = tokio::signal::ctrl_c() => Err(interrupted(call, Exit::Interrupted)),
-        () = terminated() => Err(interrupted(call, Exit::Terminated)),
+        signal = signals.asked_to_end() => Err(interrupted(call, signal)),
     }
 }
 
@@ -258,16 +286,8 @@ pub fn run_to_the_end<T>(work: impl Future<Output = Result<T, Failure>>) -> Resu
     outcome
 }
 
-/// Returns when a container engine or systemd asks this process to end.
-async fn terminated() {
-    match tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()) {
-        Ok(mut signal) => drop(signal.recv().await),
-        // Then the signal ends the process at once.
-        Err(_) => std::future::pending().await,
-    }
-}
-
-fn interrupted(call: Call, exit: Exit) -> Failure {
+fn interrupted(call: Call, signal: Signal) -> Failure {
+    let exit = if signal == Signal::INT { Exit::Interrupted } else { Exit::Terminated };
     let failure = Failure::new(exit, "interrupted");
     match call {
         Call::Read => failure,

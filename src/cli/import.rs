@@ -15,9 +15,11 @@ use indicatif::ProgressBar;
 use self::etcd::Copying;
 use self::source::{Names, Source};
 use self::writes::{Change, Tally, Writes};
+use super::command::Signals;
 use super::context::Context;
 use super::endpoints::{self, Access, Call, Endpoints, Identity};
 use super::formats::{Entry, FileFormat, PAGE_ROWS};
+use super::output::shell;
 use super::{Exit, Failure, output};
 use crate::api::etcd::MAX_TXN_OPS;
 use crate::api::http::MAX_VALUE_BYTES;
@@ -37,7 +39,11 @@ Examples:
 In JSON and YAML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file has complete names, without `/`. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
-it is, and the exit code is 4.";
+it is, and the exit code is 4.
+
+A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
+cannot write as they are stay text, too: 0x1F, 0o17, 007, +1, .5, 1., .inf and .nan. A tag such as !!int 0x1F \
+converts them. Other tags than those of the core schema, and aliases, are refused. $NAME in a .env file is text.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -46,8 +52,8 @@ pub struct Import {
     #[arg(default_value = "-")]
     file: PathBuf,
 
-    /// Copy the keys of a running etcd, with their leases, and follow its changes until Ctrl-C. Name its
-    /// nodes, or a context that does. With nodes, --user, --cacert and the like are for both clusters
+    /// Copy the keys of a running etcd, with their leases, and follow its changes until Ctrl-C or SIGTERM.
+    /// Name its nodes, or a context that does. With nodes, --user, --cacert and the like are for both clusters
     #[arg(long, value_name = "ENDPOINTS", group = "place", conflicts_with_all = ["format", "flat", "dry_run", "since"])]
     etcd: Option<String>,
 
@@ -89,7 +95,7 @@ impl Import {
             return endpoints::run_to_the_end(self.copy(etcd));
         }
         if self.prefix().ends_with(char::is_alphanumeric) {
-            let hint = format!("write --prefix {}/", self.prefix());
+            let hint = format!("write {}", shell::flag("--prefix", &format!("{}/", self.prefix())));
             return Err(Failure::usage("the prefix and the names would become one word").hint(hint));
         }
         let client = self.endpoints.client()?;
@@ -104,6 +110,11 @@ impl Import {
         let tally = endpoints::run(call, self.import(&client, &source, &names));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         output::done(tally)?;
+        if tally.lost_ttls > 0 {
+            let (keys, removes) =
+                (output::keys(tally.lost_ttls), if self.dry_run { "would remove" } else { "has removed" });
+            output::note(format_args!("note: the import {removes} the time to live (TTL) of {keys}"));
+        }
         match tally.conflicts {
             0 => Ok(()),
             _ => Err(Failure::new(Exit::PreconditionFailed, "some keys were changed by somebody else")
@@ -114,9 +125,10 @@ impl Import {
     async fn copy(&self, etcd: &str) -> Result<(), Failure> {
         let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
         let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
+        let signals = &mut Signals::ending()?;
         let copying =
-            endpoints::until_signal(Call::Read, Copying::new(&from, &to, prefix, self.delete)).await?;
-        copying.run(self.until_caught_up).await
+            endpoints::until_end(signals, Call::Read, Copying::new(&from, &to, prefix, self.delete));
+        copying.await?.run(signals, self.until_caught_up).await
     }
 
     /// `etcd` is the name of a context, or a list of nodes.

@@ -100,7 +100,10 @@ impl Lease {
             }
             Action::Run { ttl, command } => endpoints::run_to_the_end(async {
                 let mut signals = Signals::listen()?;
-                let lease = client.keep_lease(ttl).await?;
+                let lease = tokio::select! {
+                    lease = client.keep_lease(ttl) => lease?,
+                    end = signals.until_end() => return Err(end),
+                };
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
                 let job = Job { command: &command, env, input: None };
                 let end = command::run(job, &mut signals, lease.lost(), lease.ttl() / 5).await;

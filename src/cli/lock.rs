@@ -19,7 +19,8 @@ Examples:
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later holder. Systems that \
 the command changes can refuse older numbers. The exit code is that of the command. If the lock is lost, \
-the command gets SIGTERM, and after a fifth of --ttl SIGKILL, and the exit code is 1.";
+the command gets SIGTERM, and after a fifth of --ttl SIGKILL, and the exit code is 1. The command also ends if \
+this process is killed.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -74,13 +75,16 @@ impl Lock {
 fn show(name: &str, status: &LockStatus, format: Format) -> Result<(), Failure> {
     let (token, lease) = (status.fencing_token, status.lease.map(|lease| lease.to_string()));
     match (format, token, lease) {
-        (Format::Json | Format::Jsonl, token, lease) => output::line(json!({
-            "name": name,
-            "held": token.is_some(),
-            "fencingToken": token,
-            "lease": lease,
-            "waiting": status.waiting,
-        })),
+        (Format::Json | Format::Jsonl, token, lease) => output::line(output::cell(
+            &json!({
+                "name": name,
+                "held": token.is_some(),
+                "fencingToken": token,
+                "lease": lease,
+                "waiting": status.waiting,
+            })
+            .to_string(),
+        )),
         (Format::Raw, token, _) => output::line(token.map(|token| token.to_string()).unwrap_or_default()),
         (Format::Table, None, _) => output::line("free"),
         (Format::Table, Some(token), lease) => output::line(format_args!(

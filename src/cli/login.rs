@@ -16,11 +16,11 @@ pub struct Login {
 
 impl Login {
     pub fn run(self) -> Result<(), Failure> {
-        let access = self.endpoints.access()?;
         if self.out {
-            let file = Logins::read()?.keep(&access.urls, None)?;
+            let file = Logins::read()?.keep(&self.endpoints.urls()?, None)?;
             return output::done(format_args!("Logged out: the token was deleted from {}", file.display()));
         }
+        let access = self.endpoints.access()?;
         let Some((user, token)) = endpoints::run(Call::Read, access.log_in())? else {
             return Err(Failure::usage("the user name is missing").hint("bellwether login --user NAME"));
         };

@@ -1,19 +1,20 @@
 //! `bellwether template`: makes a file from a template and keys, and again when the keys change.
 
+mod pending;
 mod render;
 
 use std::ffi::OsString;
 use std::fs;
 use std::future::pending;
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bellwether_client::{Client, Error};
 use tokio::time::sleep;
 
+use self::pending::Pending;
 use self::render::{Keys, Renderer, Unrendered};
-use super::command::{self, End, Job, Signals};
+use super::command::{self, Job, Signals};
 use super::endpoints::{self, Endpoints};
 use super::target::Target;
 use super::{Failure, cannot, output};
@@ -34,7 +35,11 @@ Templates are written as for Jinja:
 
 get(KEY) is the value of a key, and an error if there is none and no second argument. list(PREFIX) has all keys \
 with a prefix: `key`, `name` (the key without the prefix) and `value`. All values are those of one revision. \
-If the command fails, the template ends with its exit code.";
+Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
+template's directory.
+
+If the command fails, the template ends with its exit code. The next run then runs the command again, even if the \
+file stays the same.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -61,8 +66,8 @@ pub struct Template {
 impl Template {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let source = fs::read_to_string(&self.file).map_err(cannot("read", &self.file))?;
-        let renderer = Renderer { name: self.file.display().to_string(), source };
+        let source = render::read(&self.file).map_err(cannot("read", &self.file))?;
+        let renderer = Renderer { file: self.file.clone(), source };
         endpoints::run_to_the_end(async {
             let mut signals = Signals::listen()?;
             self.follow(&client, &renderer, &mut signals).await
@@ -84,8 +89,8 @@ impl Template {
             let is_answered = !matches!(text, Err(Unrendered::Cluster(_)));
             match text {
                 Ok(text) => {
-                    if last.as_ref() != Some(&text) && self.publish(&text)? {
-                        self.run_command(signals).await?;
+                    if last.as_ref() != Some(&text) {
+                        self.publish(&text, signals).await?;
                     }
                     last = Some(text);
                     problem.clear();
@@ -106,36 +111,34 @@ impl Template {
         }
     }
 
-    /// Writes a version, and returns whether it is a new one.
-    fn publish(&self, text: &str) -> Result<bool, Failure> {
+    /// Writes a version, and runs the command unless it has succeeded for this version before.
+    async fn publish(&self, text: &str, signals: &mut Signals) -> Result<(), Failure> {
         let Some(path) = &self.output_file else {
             output::bytes(text.as_bytes())?;
-            return Ok(true);
+            return self.run_command(signals).await;
         };
-        if path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes()) {
-            return Ok(false);
+
+        let is_new = !(path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes()));
+        let target = is_new.then(|| Target::open(path)).transpose().map_err(cannot("write to", path))?;
+        let needs_marker = !self.command.is_empty() && target.as_ref().is_none_or(Target::is_file);
+        let pending = needs_marker.then(|| Pending::of(path));
+        if let Some(target) = target {
+            pending.iter().try_for_each(Pending::set).map_err(cannot("write to", path))?;
+            target.write(text.as_bytes()).map_err(cannot("write to", path))?;
         }
-        let write = || {
-            let target = Target::open(path)?;
-            target.file().write_all(text.as_bytes())?;
-            target.finish()
-        };
-        write().map_err(cannot("write to", path))?;
-        Ok(true)
+
+        if is_new || pending.as_ref().is_some_and(Pending::is_set) {
+            self.run_command(signals).await?;
+            pending.iter().for_each(Pending::clear);
+        }
+        Ok(())
     }
 
     async fn run_command(&self, signals: &mut Signals) -> Result<(), Failure> {
         if self.command.is_empty() {
             return Ok(());
         }
-        let job = Job { command: &self.command, env: Vec::new(), input: None };
-        let end = command::run(job, signals, pending(), Duration::ZERO).await?;
-        match (signals.end(), end) {
-            (Some(failure), _) => Err(failure),
-            (None, End::Exited(0)) => Ok(()),
-            (None, End::Exited(code)) => Err(Failure::passed(code)),
-            (None, End::Stopped(error)) => Err(error.into()),
-        }
+        command::run_to_success(Job { command: &self.command, env: Vec::new(), input: None }, signals).await
     }
 }
 

@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
-use std::time::Duration;
 
 use anstyle::AnsiColor;
 use bellwether_client::{Change, Client, Error, KeyRange, ReadOptions};
 
-use super::command::{self, End, Job, Signals};
+use super::command::{self, Job, Signals};
 use super::endpoints::{self, Endpoints};
-use super::output::{self, Format, FormatArgs};
+use super::get::aside;
+use super::output::{self, Format, FormatArgs, shell};
 use super::{Failure, complete};
 
 /// The longest value in an environment variable. Linux allows 128 KiB.
@@ -24,7 +24,7 @@ Examples:
 The command gets the change in BELLWETHER_TYPE (put or delete), BELLWETHER_CHANGED_KEY, BELLWETHER_VALUE and \
 BELLWETHER_REVISION, and as JSON on standard input. BELLWETHER_VALUE has no quotes around a text, and is not \
 set if the value is longer than 100 KiB or contains a zero byte. If the command fails, the watch ends with its \
-exit code.";
+exit code, and says which flag continues it without a gap. The command may then get a change a second time.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -41,8 +41,8 @@ pub struct Watch {
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
 
-    /// Begin with the present keys
-    #[arg(long, conflicts_with = "from")]
+    /// Begin with the present keys, unless --from continues an earlier watch
+    #[arg(long)]
     initial: bool,
 
     /// The command for each change, with its arguments
@@ -60,35 +60,48 @@ impl Watch {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         endpoints::run_to_the_end(async {
-            let mut signals = Signals::listen()?;
-            self.follow(&client, &mut signals).await
+            let (mut signals, mut resume) = (Signals::listen()?, None);
+            let end = self.follow(&client, &mut signals, &mut resume).await;
+            if let Some(resume) = resume.filter(|_| !self.command.is_empty()) {
+                output::note(resume.advice());
+            }
+            end
         })
     }
 
-    async fn follow(&self, client: &Client, signals: &mut Signals) -> Result<(), Failure> {
+    /// `resume` is always the place from which another watch would miss nothing, if there is one.
+    async fn follow(
+        &self,
+        client: &Client,
+        signals: &mut Signals,
+        resume: &mut Option<Resume>,
+    ) -> Result<(), Failure> {
         let is_prefix = self.prefix || self.key.is_empty() || self.key.ends_with('/');
         let range = match is_prefix {
             true => KeyRange::prefix(&self.key),
             false => KeyRange::key(&self.key),
         };
+
         let mut after = self.from.map(|from| from - 1);
-        if self.initial {
+        if self.initial && self.from.is_none() {
             let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
             let mut pages = client.pages(&range, &options);
             while let Some(page) = or_end(signals, pages.next()).await?? {
-                after = Some(page.revision);
+                (after, *resume) = (Some(page.revision), Some(Resume::Initial));
                 for entry in page.entries {
                     self.tell(&Change::Put(entry), signals).await?;
                 }
             }
         }
+
         let mut watch = or_end(signals, client.watch(&range, after)).await?.map_err(failed)?;
-        if io::stderr().is_terminal() {
-            output::note(waits_for(&self.key, is_prefix));
-        }
+        self.greet(client, is_prefix).await;
         loop {
+            // One revision may have several changes, so the place moves only after the last of them.
+            *resume = Some(Resume::From(watch.revision() + 1));
             match or_end(signals, watch.next()).await? {
                 Ok(changes) => {
+                    *resume = Some(Resume::From(changes.revision));
                     for change in &changes.changes {
                         self.tell(change, signals).await?;
                     }
@@ -96,8 +109,31 @@ impl Watch {
                 Err(error) if error.is_temporary() => {
                     output::note(format_args!("{error}; the watch goes on when a node answers"));
                 }
-                Err(error) => return Err(failed(error)),
+                Err(error) => {
+                    resume.take_if(|_| matches!(error, Error::Compacted { .. }));
+                    return Err(failed(error));
+                }
             }
+        }
+    }
+
+    /// Tells a person that the watch has begun. Many forget the slash at the end of a prefix.
+    async fn greet(&self, client: &Client, is_prefix: bool) {
+        let key = &self.key;
+        if io::stderr().is_terminal() {
+            output::note(match (key.is_empty(), is_prefix) {
+                (true, _) => "waiting for changes of all keys".to_owned(),
+                (_, true) => format!("waiting for changes of keys that begin with {key:?}"),
+                _ => format!("waiting for changes of {key:?}"),
+            });
+        }
+
+        let below = format!("{key}/");
+        if !is_prefix && let Some(keys @ 1..) = aside::count(client, &below).await {
+            let (keys, below) = (output::keys(keys), shell::word(&below));
+            output::note(format_args!(
+                "hint: this watches only the key {key:?}; for the {keys} below it, watch {below}"
+            ));
         }
     }
 
@@ -110,30 +146,26 @@ impl Watch {
             env: variables(change),
             input: Some(format!("{}\n", change.to_json()).into_bytes()),
         };
-        let end = command::run(job, signals, std::future::pending(), Duration::ZERO).await?;
-        if let Some(failure) = signals.end() {
-            return Err(failure);
-        }
-        match end {
-            End::Exited(0) => Ok(()),
-            End::Exited(code) => {
-                let (program, from) = (self.command[0].to_string_lossy(), change.revision());
-                output::note(format_args!(
-                    "{program} ended with exit code {code}; to continue, watch with --from {from}"
-                ));
-                Err(Failure::passed(code))
-            }
-            End::Stopped(error) => Err(error.into()),
-        }
+        command::run_to_success(job, signals).await
     }
 }
 
-/// Tells a person that the watch has begun. Many forget the slash at the end of a prefix.
-fn waits_for(key: &str, is_prefix: bool) -> String {
-    match (key, is_prefix) {
-        ("", _) => "waiting for changes of all keys".to_owned(),
-        (_, true) => format!("waiting for changes of keys that begin with {key:?}"),
-        _ => format!("waiting for changes of {key:?}; for the keys below it, watch {:?}", format!("{key}/")),
+/// The beginning of a watch that continues this one.
+#[derive(Clone, Copy)]
+enum Resume {
+    Initial,
+    From(u64),
+}
+
+impl Resume {
+    fn advice(self) -> String {
+        match self {
+            // The keys come in the order of their names, so no revision separates those that are done.
+            Resume::Initial => {
+                "not all present keys were handled; to continue, watch with --initial again".to_owned()
+            }
+            Resume::From(revision) => format!("to continue, watch with --from {revision}"),
+        }
     }
 }
 

@@ -7,7 +7,6 @@
 //! to etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bellwether_load::target::etcd::grpc::{Channel, Replies, Requests};
@@ -20,7 +19,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::api::etcd::MAX_TXN_OPS;
 use crate::cli::bench::addresses;
-use crate::cli::endpoints::{Access, Call, until_signal};
+use crate::cli::command::Signals;
+use crate::cli::endpoints::{Access, Call, until_end};
 use crate::cli::{Failure, output};
 use crate::node::session::ops::KeyRange;
 use crate::proto::etcdserverpb::*;
@@ -41,6 +41,8 @@ const BATCHES_AT_ONCE: usize = 8;
 const RETRIES: u32 = 30;
 const PAUSE: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The wait for the figure in the last line. A container engine kills the process 10 seconds after SIGTERM.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often etcd is asked whether all changes have arrived, and leases are renewed.
 const TICK: Duration = Duration::from_secs(1);
 /// The time between two lines that say how far the copy is behind.
@@ -126,13 +128,28 @@ impl Copying {
         Ok(Self { from, to, range: (first, end), deletes, leases: BTreeMap::new() })
     }
 
-    /// Copies all keys, and then follows the changes until Ctrl-C, or only until the copy has everything.
-    pub async fn run(mut self, until_caught_up: bool) -> Result<(), Failure> {
-        let (copied, revision) = until_signal(Call::Write, self.copy()).await?;
+    /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
+    pub async fn run(mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
+        let (copied, mut revision) = until_end(signals, Call::Write, self.copy()).await?;
         output::note(format_args!("{} copied, as of revision {revision}", output::keys(copied)));
-        let revision = self.follow(revision, until_caught_up).await?;
-        let now = self.present_revision().await?;
-        output::done(format_args!("copied up to revision {revision}; etcd is at revision {now}"))
+
+        let following = self.follow(&mut revision, until_caught_up);
+        if until_caught_up {
+            // A script must not take an interrupted copy for a complete one.
+            until_end(signals, Call::Write, following).await?;
+        } else {
+            tokio::select! {
+                followed = following => followed?,
+                _ = signals.asked_to_end() => {}
+            }
+        }
+
+        // The user may have stopped etcd already.
+        let now = tokio::time::timeout(LAST_ANSWER_TIMEOUT, self.present_revision()).await;
+        output::done(match now {
+            Ok(Ok(now)) => format!("copied up to revision {revision}; etcd is at revision {now}"),
+            _ => format!("copied up to revision {revision}; etcd does not answer"),
+        })
     }
 
     async fn present_revision(&mut self) -> Result<i64, Failure> {
@@ -268,12 +285,11 @@ impl Copying {
         }
     }
 
-    /// Copies the changes after `revision`. Returns the revision up to which it has copied.
-    async fn follow(&mut self, mut revision: i64, until_caught_up: bool) -> Result<i64, Failure> {
-        let mut stop = pin!(tokio::signal::ctrl_c());
+    /// Copies the changes after `revision`, which always is a revision up to which everything is copied.
+    async fn follow(&mut self, revision: &mut i64, until_caught_up: bool) -> Result<(), Failure> {
         let mut report = Report { is_caught_up: false, told: Instant::now() };
         loop {
-            let (mut requests, mut replies) = self.watch(revision + 1).await?;
+            let (mut requests, mut replies) = self.watch(*revision + 1).await?;
             let mut ticks = tokio::time::interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Old versions of etcd answer a request for the progress before they have sent all changes. So an
@@ -282,7 +298,6 @@ impl Copying {
             let lost = loop {
                 let reply = tokio::select! {
                     reply = replies.next::<WatchResponse>() => reply,
-                    _ = &mut stop => return Ok(revision),
                     _ = ticks.tick() => {
                         let progress = watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {});
                         if let Err(error) = requests.send(&watch_request(progress)) {
@@ -301,17 +316,17 @@ impl Copying {
                 if reply.canceled {
                     return Err(cancelled(&reply));
                 } else if let Some(last) = reply.events.last().and_then(|event| event.kv.as_ref()) {
-                    revision = last.mod_revision;
-                    answered = None;
+                    let last = last.mod_revision;
                     self.apply(reply.events).await?;
+                    (*revision, answered) = (last, None);
                 } else if !reply.created {
-                    revision = answered.replace(newest).unwrap_or(revision);
+                    *revision = answered.replace(newest).unwrap_or(*revision);
                     goal.get_or_insert(newest);
                 }
-                if until_caught_up && goal.is_some_and(|goal| revision >= goal) {
-                    return Ok(revision);
+                if until_caught_up && goal.is_some_and(|goal| *revision >= goal) {
+                    return Ok(());
                 }
-                report.tell(revision, newest - revision, reply.created);
+                report.tell(*revision, newest - *revision, reply.created);
             };
             if !self.from.may_pass(&lost).await {
                 return Err(Failure::error(lost));

@@ -75,6 +75,8 @@ pub struct Tally {
     pub removed: u64,
     pub unchanged: u64,
     pub conflicts: u64,
+    /// The changed keys that had a time to live.
+    pub lost_ttls: u64,
 }
 
 impl Tally {
@@ -84,12 +86,16 @@ impl Tally {
         self.removed += other.removed;
         self.unchanged += other.unchanged;
         self.conflicts += other.conflicts;
+        self.lost_ttls += other.lost_ttls;
     }
 
     fn count(&mut self, change: &Change) {
         match (&change.before, &change.after) {
             (None, _) => self.added += 1,
-            (Some(_), Some(_)) => self.changed += 1,
+            (Some(before), Some(_)) => {
+                self.changed += 1;
+                self.lost_ttls += u64::from(before.lease.is_some());
+            }
             (Some(_), None) => self.removed += 1,
         }
     }
@@ -97,7 +103,7 @@ impl Tally {
 
 impl Display for Tally {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { added, changed, removed, unchanged, conflicts } = self;
+        let Self { added, changed, removed, unchanged, conflicts, .. } = self;
         write!(f, "{added} added, {changed} changed, {removed} removed, {unchanged} unchanged")?;
         if *conflicts > 0 { write!(f, ", {conflicts} conflicts") } else { Ok(()) }
     }

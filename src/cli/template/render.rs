@@ -5,6 +5,9 @@
 //! some microseconds for a template, so this costs less than the reads.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::io;
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
@@ -12,13 +15,15 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
 
-use crate::cli::{Exit, Failure};
+use crate::api::http::without_mark;
+use crate::cli::target::directory_of;
+use crate::cli::{Exit, Failure, formats};
 
 type Shown = minijinja::Value;
 
-/// The text of a template, and its name in errors.
+/// A template with its text.
 pub struct Renderer {
-    pub name: String,
+    pub file: PathBuf,
     pub source: String,
 }
 
@@ -103,9 +108,9 @@ impl Renderer {
     /// Returns also the keys that were read, because an error may be about one of them.
     pub async fn render(&self, client: &Client) -> (Result<String, Unrendered>, Keys) {
         let keys = Arc::new(Mutex::new(Keys::default()));
-        let environment = environment(&keys);
+        let environment = environment(&keys, directory_of(&self.file));
         let text = loop {
-            let text = environment.render_named_str(&self.name, &self.source, ());
+            let text = environment.render_named_str(&self.file.to_string_lossy(), &self.source, ());
             let (call, revision) = {
                 let mut keys = lock(&keys);
                 (keys.wanted.take(), keys.revision)
@@ -126,11 +131,19 @@ impl Renderer {
     }
 
     /// Names the line, and ends with the exit code for missing keys if a key or a variable does not exist.
-    fn failure(&self, error: &minijinja::Error) -> Unrendered {
+    fn failure(&self, mut error: &minijinja::Error) -> Unrendered {
+        // An error in an included file is the cause of an error at the `include`.
+        while let Some(cause) = error.source().and_then(|cause| cause.downcast_ref()) {
+            error = cause;
+        }
+        let file = match error.name().map(Path::new) {
+            Some(included) if included != self.file => self.file.with_file_name(included),
+            _ => self.file.clone(),
+        };
         let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
         let why = error.detail().map_or_else(|| error.kind().to_string(), str::to_owned);
         let exit = if error.kind() == ErrorKind::UndefinedError { Exit::NotFound } else { Exit::Error };
-        Unrendered::Template(Failure::new(exit, format!("{}{line}: {why}", self.name)))
+        Unrendered::Template(Failure::new(exit, format!("{}{line}: {why}", file.display())))
     }
 }
 
@@ -139,8 +152,32 @@ fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
     keys.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn environment(keys: &Arc<Mutex<Keys>>) -> Environment<'static> {
-    let mut environment = Environment::new();
+/// Reads a template, also one that an editor has saved with a byte-order mark.
+pub fn read(file: &Path) -> io::Result<String> {
+    let bytes = without_mark(std::fs::read(file)?.into());
+    Ok(formats::decode_file(&bytes).map_err(io::Error::other)?.to_owned())
+}
+
+/// Reads a file that a template includes. Its name may come from a key, so it must not lead out of the directory.
+fn load(dir: &Path, name: &str) -> Result<Option<String>, minijinja::Error> {
+    let refuse = |why: String| {
+        minijinja::Error::new(ErrorKind::InvalidOperation, format!("cannot include {name:?}: {why}"))
+    };
+    if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+        return Err(refuse("the file must be in or below the template's directory".to_owned()));
+    }
+    match read(&dir.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some).map_err(|error| refuse(error.to_string())),
+    }
+}
+
+fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
+    let (mut environment, dir) = (Environment::new(), dir.to_owned());
+    environment.set_loader(move |name| load(&dir, name));
+    environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+    // Only then does an error name the field that is undefined.
+    environment.set_debug(true);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_formatter(write);
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
@@ -189,10 +226,18 @@ mod tests {
         });
         let entries: Vec<KeyValue> = entries.collect();
         let keys = Arc::new(Mutex::new(Keys::default()));
+        let dir = tempfile::tempdir().expect("a directory");
+        for (name, text) in [
+            ("part", "\u{feff}{{ get('x') }}"),
+            ("macros", "{% macro twice(key) %}{{ get(key) * 2 }}{% endmacro %}"),
+            ("base", "<{% block body %}{% endblock %}>"),
+        ] {
+            std::fs::write(dir.path().join(name), text).expect("written");
+        }
         let (environment, renderer) =
-            (environment(&keys), Renderer { name: "a.tmpl".to_owned(), source: source.to_owned() });
+            (environment(&keys, dir.path()), Renderer { file: "a.tmpl".into(), source: source.to_owned() });
         loop {
-            let text = environment.render_named_str(&renderer.name, source, ());
+            let text = environment.render_named_str("a.tmpl", source, ());
             let mut keys = lock(&keys);
             let Some(call) = keys.wanted.take() else {
                 return text.map_err(|error| renderer.failure(&error).into());
@@ -230,10 +275,41 @@ mod tests {
     }
 
     #[test]
+    fn what_jinja_has_works() {
+        for (source, text) in [
+            ("{% macro m(a) %}{{ a + get('x') }}{% endmacro %}{{ m(1) }}", "4"),
+            ("{% include './part' %}{% include 'none' ignore missing %}", "3"),
+            ("{% from 'macros' import twice %}{{ twice('x') }}", "6"),
+            ("{% extends 'base' %}{% block body %}{{ get('x') }}{% endblock %}", "<3>"),
+            ("{{ get('host').split(':')[0].upper() }} {{ get('host').startswith('a') }}", "A true"),
+            (
+                "{% for name, value in get('map').items() %}{{ name }}={{ value }}{% break %}{% endfor %}",
+                "a=1",
+            ),
+            (
+                "{% for n in [1, 2] %}{{ loop.previtem | default('-') }}{% endfor %} {{ 'a b' | urlencode }}",
+                "-1 a%20b",
+            ),
+        ] {
+            let values = [("x", "3"), ("host", "\"a:1\""), ("map", "{\"a\":1,\"b\":2}")];
+            assert_eq!(render(source, &values).expect(source), text);
+        }
+    }
+
+    #[test]
     fn errors_name_the_line() {
         for (source, exit, part) in [
             ("\n{{ get('x') }}", Exit::NotFound, "a.tmpl:2: the key \"x\""),
-            ("\n{{ typo }}", Exit::NotFound, "a.tmpl:2: "),
+            ("\n{{ typo }}", Exit::NotFound, "a.tmpl:2: `typo`"),
+            ("{{ get('x', {'a': 1}).prot }}", Exit::NotFound, "prot"),
+            (
+                "{% for s in [{'value': {} }] %}{{ s.value.host.name }}{% endfor %}",
+                Exit::NotFound,
+                "s.value.host",
+            ),
+            ("\n{% include 'part' %}", Exit::NotFound, "part:1: the key \"x\""),
+            ("{% include '../part' %}", Exit::Error, "in or below the template's directory"),
+            ("{% include 'none' %}", Exit::Error, "none"),
             ("\n{% fro x in y %}", Exit::Error, "a.tmpl:2: "),
             ("\n{{ get() }}", Exit::Error, "a.tmpl:2: "),
         ] {
