@@ -1,6 +1,10 @@
 //! The rules that all commands follow: how they print, how they report the error of a file, and how they
 //! accept the addresses of nodes.
 
+mod completion;
+mod messages;
+pub mod user;
+
 use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};

@@ -1,5 +1,7 @@
 //! The commands that move many keys or follow them: `export`, `import`, `template` and `status --watch`.
 
+mod files;
+
 use std::path::Path;
 use std::process::{Output, Stdio};
 
@@ -83,7 +85,8 @@ async fn each_format_goes_out_and_in() {
         };
         assert_eq!(texts(values(&client, &format!("{file}/")).await), texts(before.clone()));
     }
-    assert_eq!(done(&cluster, dir, "export c/ --format env").await, "DB_HOST='a é'\nDB_PORT=1.00\nON=true\n");
+    let told = done(&cluster, dir, "export c/ --format env").await;
+    assert!(told.starts_with("DB_HOST='a é'\nDB_PORT=1.00\nON=true\nnote: "), "{told}");
     assert!(
         done(&cluster, dir, "export c/db --full-keys").await.starts_with("{\n  \"c\": {\n    \"db\": {\n")
     );

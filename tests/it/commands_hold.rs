@@ -1,5 +1,7 @@
 //! The commands that last: `watch`, `lock`, `elect` and `lease`, while leaders die.
 
+mod children;
+
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;

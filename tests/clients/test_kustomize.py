@@ -1,0 +1,64 @@
+"""The Kustomize base under the overlays that people write."""
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+pytestmark = pytest.mark.skipif(not shutil.which("kustomize"), reason="Kustomize is not installed")
+
+
+def build(place: Path, overlay: dict[str, str]) -> list[dict[str, Any]]:
+    shutil.copytree("packaging/kubernetes", place / "base")
+    (place / "base/cluster").write_text("secret")
+    (place / "overlay").mkdir()
+    (place / "overlay/kustomization.yaml").write_text(yaml.dump({"resources": ["../base"], **overlay}))
+    return list(yaml.safe_load_all(subprocess.check_output(["kustomize", "build", place / "overlay"])))
+
+
+def environment(pod: dict[str, Any], name: str) -> dict[str, str]:
+    """The variables of the pod with this name, as the kubelet expands them."""
+    fields = {f"metadata.annotations['{key}']": value for key, value in pod["metadata"]["annotations"].items()}
+    fields["metadata.name"] = name
+    known: dict[str, str] = {}
+    for variable in pod["spec"]["containers"][0]["env"]:
+        if "value" in variable:
+            known[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: known[found[1]], variable["value"])
+        else:
+            known[variable["name"]] = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+    return known
+
+
+@pytest.mark.parametrize("overlay", [{}, {"namePrefix": "a-"}, {"nameSuffix": "-b", "namespace": "c"}])
+def test_the_members_find_each_other(tmp_path: Path, overlay: dict[str, str]) -> None:
+    objects = build(tmp_path, overlay)
+    named = {(one["kind"], one["metadata"]["name"]): one for one in objects}
+    name = f"{overlay.get('namePrefix', '')}bellwether{overlay.get('nameSuffix', '')}"
+    members = named["StatefulSet", name]["spec"]
+    pod, service = members["template"], members["serviceName"]
+
+    assert named["Service", service]["spec"]["clusterIP"] == "None"
+    urls = [f"http://{name}-{number}.{service}:4000" for number in range(3)]
+    variables = environment(pod, f"{name}-1")
+    assert variables["BELLWETHER_PEERS"].split(",") == urls
+    assert variables["BELLWETHER_ADVERTISE_URL"] == urls[1]
+    assert ("Secret", pod["spec"]["volumes"][0]["secret"]["secretName"]) in named
+
+    # Two clusters in one namespace must not select each other's pods.
+    selectors = [one["spec"]["selector"] for one in objects if one["kind"] != "Secret"]
+    spread = pod["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    for selector in [*selectors, spread[0]["podAffinityTerm"]["labelSelector"], pod["metadata"]["labels"]]:
+        assert selector.get("matchLabels", selector) == {"app": name}
+
+
+def test_the_pods_meet_the_restricted_standard(tmp_path: Path) -> None:
+    pod = next(one for one in build(tmp_path, {}) if one["kind"] == "StatefulSet")["spec"]["template"]["spec"]
+    assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+    assert pod["securityContext"]["runAsNonRoot"]
+    for container in pod["containers"]:
+        assert container["securityContext"]["allowPrivilegeEscalation"] is False
+        assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
