@@ -146,8 +146,11 @@ impl Running {
             ));
         };
         let mut guard = Guard::start(grace).inspect_err(unguarded).ok();
-        let mut child =
-            command.spawn().map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+        command.envs(guard.as_ref().map(Guard::variable));
+        let mut child = command.spawn().map_err(|error| {
+            guard.take().into_iter().for_each(Guard::dismiss);
+            Failure::usage(format!("cannot run {program}: {error}"))
+        })?;
         let group =
             child.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("nobody has waited for it yet");
         if let Some(guard) = &mut guard {

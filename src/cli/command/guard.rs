@@ -2,41 +2,56 @@
 //!
 //! The guard is a shell that reads a pipe, whose other end only this process has. However this process ends, the
 //! kernel closes the pipe, and the guard then ends the command's process group.
+//!
+//! This process learns the number of that group only when the command already runs. If it dies before it has told
+//! the guard, the guard finds the command by a variable in its environment, on systems with `/proc`.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::Pid;
 
 /// The longest time between SIGTERM and SIGKILL. Much later, the number of the group may belong to another one.
 const MAX_GRACE: Duration = Duration::from_secs(10);
+const VARIABLE: &str = "_BELLWETHER_GUARD";
 
 const SCRIPT: &str = r#"trap '' HUP INT TERM
-read -r group || exit
+read -r groups || groups=$(grep -lF "$2" /proc/[0-9]*/environ | cut -d / -f 3)
 read -r nothing
-kill -s TERM -- "-$group" || exit
-kill -s CONT -- "-$group"
+send() { for group in $groups; do kill -s "$1" -- "-$group"; done; }
+send TERM
+send CONT
 sleep "$1"
-kill -s KILL -- "-$group""#;
+send KILL"#;
 
 /// If this is dropped without [`Guard::dismiss`], the command ends, too.
-pub struct Guard(Child);
+pub struct Guard {
+    shell: Child,
+    /// A text that no other guard has.
+    mark: String,
+}
 
 impl Guard {
     pub fn start(grace: Duration) -> io::Result<Self> {
         let seconds = format!("{:.1}", grace.min(MAX_GRACE).as_secs_f64());
+        let mark = format!("{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", SCRIPT, "guard", &seconds]).env_clear().env("PATH", "/usr/bin:/bin");
+        shell.args(["-c", SCRIPT, "guard", &seconds, &mark]).env_clear();
         shell.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         // A signal to the whole group of this process must not end the guard.
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        shell.spawn().map(Self)
+        Ok(Self { shell: shell.spawn()?, mark })
+    }
+
+    /// The variable that the command must have.
+    pub fn variable(&self) -> (&'static str, &str) {
+        (VARIABLE, &self.mark)
     }
 
     pub fn watch(&mut self, group: Pid) {
-        if let Some(pipe) = &mut self.0.stdin {
+        if let Some(pipe) = &mut self.shell.stdin {
             // A failure means that somebody has killed the guard.
             let _ = pipe.write_all(format!("{}\n", group.as_raw_nonzero()).as_bytes());
         }
@@ -44,6 +59,24 @@ impl Guard {
 
     /// Ends the guard, and leaves the processes of the group alone.
     pub fn dismiss(mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
+        let _ = self.shell.kill().and_then(|()| self.shell.wait());
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
+    use super::*;
+
+    #[test]
+    fn a_command_ends_even_if_the_guard_was_not_told_of_it() {
+        let guard = Guard::start(Duration::from_secs(1)).expect("a shell");
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo; sleep 60"]).envs([guard.variable()]).process_group(0);
+        let mut command = command.stdout(Stdio::piped()).spawn().expect("a shell");
+        io::Read::read_exact(command.stdout.as_mut().expect("piped"), &mut [0]).expect("it runs");
+        drop(guard);
+        assert!(command.wait().expect("it ran").signal().is_some());
     }
 }
