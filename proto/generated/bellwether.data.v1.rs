@@ -8,7 +8,7 @@ pub struct Identity {
     pub name: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "3")]
     pub incarnation: ::prost::bytes::Bytes,
-    /// The number of starts. Each start increments it before anything else happens.
+    /// The number of starts. Each start increments it before the node sends anything.
     #[prost(uint64, tag = "4")]
     pub starts: u64,
     #[prost(message, optional, tag = "5")]
@@ -22,6 +22,10 @@ pub struct Identity {
     /// The data of an etcd that this node takes over, or has taken over.
     #[prost(message, optional, tag = "8")]
     pub etcd: ::core::option::Option<super::super::log::v1::EtcdData>,
+    /// The last log entry that the table had at the last start or clean stop. A table that ends before it is an
+    /// older copy. Older versions drop this field.
+    #[prost(uint64, optional, tag = "9")]
+    pub table_index: ::core::option::Option<u64>,
 }
 /// The reason why this node must not serve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,6 +13,7 @@ mod complete;
 mod context;
 mod del;
 pub mod docs;
+mod dry_run;
 mod du;
 mod elect;
 mod endpoints;

@@ -29,7 +29,8 @@ impl Node {
         if self.name.is_none() && !matches!(self.action, NodeAction::Add | NodeAction::List) {
             return Err(Failure::usage("no node given; name one, such as node-1"));
         }
-        let request = Request { action: self.action, node: self.name.unwrap_or_default() };
+        let request =
+            Request { action: self.action, node: self.name.unwrap_or_default(), awaits_ready: true };
         let done = control::ask(&self.data_dir, &request)?;
         output::done(done.text)
     }

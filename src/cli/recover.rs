@@ -38,7 +38,9 @@ impl Recover {
                 .hint("choose a new directory with --data-dir"));
         }
         let survivors = stopped::read(&self.left, &temporary, &config).await?;
-        for (dir, Survivor { name, cluster, last, revision, .. }) in &survivors {
+        for (dir, Survivor { name, ids, last, revision, .. }) in &survivors {
+            let name = name.as_ref().map_or("an unknown node", |name| name.as_str());
+            let cluster = ids.map_or_else(|| "unknown".to_owned(), |(cluster, _)| cluster.to_string());
             let end = last.map_or_else(|| "empty".to_owned(), |last| format!("to entry {last}"));
             output::line(format_args!(
                 "{}: {name} of cluster {cluster}; log {end}, revision {revision}",
@@ -46,7 +48,9 @@ impl Recover {
             ))?;
         }
         let Some((dir, newest)) = survivors.last() else { return Ok(()) };
-        let votes = |id| survivors.iter().any(|(_, survivor)| survivor.member == id);
+        let votes = |id| {
+            survivors.iter().any(|(_, it)| it.can_start && it.ids.is_some_and(|(_, member)| member == id))
+        };
         let (left, all) = (newest.voters.iter().filter(|(id, _)| votes(*id)).count(), newest.voters.len());
         if left > all / 2 {
             return Err(Failure::error(format!(
@@ -59,7 +63,7 @@ impl Recover {
         output::line(format_args!(
             "{} has the longest log. Writes that only {} had are lost: there may be some after revision {}. Writes that were never acknowledged may be kept",
             dir.display(),
-            lost.join(" and "),
+            if lost.is_empty() { "other nodes".to_owned() } else { lost.join(" and ") },
             newest.revision
         ))?;
         if !self.apply {

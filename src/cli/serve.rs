@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Failure, endpoints, etcd, logging, settings};
+use super::{Failure, dry_run, endpoints, etcd, logging, output, settings};
 use crate::config::{Config, WrittenSettings};
 
 /// The time for which a node may drain after its parent has ended. After that, the process exits immediately.
@@ -15,6 +15,10 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 pub struct Serve {
     #[command(flatten)]
     settings: WrittenSettings,
+
+    /// Check the settings, the files that they name and the data directory, and exit. Changes nothing
+    #[arg(long)]
+    check: bool,
 
     /// Stop when standard input ends. `up` holds the other end of that pipe, and the
     /// kernel closes it however `up` dies, so no node is left behind even after kill -9.
@@ -30,7 +34,7 @@ pub struct Serve {
 impl Serve {
     /// A node with these settings, to which the environment and a file may add others.
     pub fn with(settings: WrittenSettings) -> Self {
-        Self { settings, exit_with_stdin: false, control: None }
+        Self { settings, check: false, exit_with_stdin: false, control: None }
     }
 
     pub fn run(self) -> Result<(), Failure> {
@@ -43,6 +47,10 @@ impl Serve {
         settings::complete(&mut written);
         let outdated = written.outdated();
         let (given, mut config) = written.resolve().map_err(Failure::usage)?;
+        if self.check {
+            warnings.iter().chain(&outdated).for_each(output::note);
+            return dry_run::describe(&config);
+        }
         config.supervisor = self.control;
         logging::init(&given.log, config.name.as_str());
         for warning in warnings {

@@ -1,9 +1,11 @@
 //! `bellwether snapshot`: makes and checks backups, and creates a new cluster from a backup.
 
+mod rotation;
+
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bellwether_client::{Client, Download, Error};
 use clap::Subcommand;
@@ -17,8 +19,6 @@ use crate::env::World;
 use crate::env::workers::Workers;
 use crate::node::{self, BackupFile, HashCheck, Restored};
 
-/// The form of the names that `--every` gives: the time in UTC. Each 0 stands for any digit.
-const NAME_FORM: &str = "0000-00-00T000000Z.db.zst";
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xB5, 0x2F, 0xFD];
@@ -64,7 +64,7 @@ struct Save {
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     every: Option<Duration>,
 
-    /// How many backups to keep in the directory
+    /// How many backups of this cluster to keep in the directory
     #[arg(long, value_name = "N", default_value_t = 24, requires = "every", value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
 
@@ -134,23 +134,34 @@ impl Save {
         }
         let client = self.endpoints.client()?;
         let Some(every) = self.every else {
-            return self.report(endpoints::run(Call::Read, save(&client, &self.file, self.max_rate))?);
+            return self.report(endpoints::run(Call::Read, save(&client, &self.file, self.max_rate, &[]))?);
         };
         fs::create_dir_all(&self.file).map_err(cannot("create", &self.file))?;
         endpoints::run(Call::Read, async {
+            let mut known_others = 0;
             loop {
-                let file = self.file.join(name_at(SystemTime::now()));
+                let saving = async {
+                    let label = rotation::label(&client).await?;
+                    let file = rotation::next_file(&self.file, &label);
+                    save(&client, &file, self.max_rate, &label).await.map(|saved| (saved, file, label))
+                };
                 // A failed backup does not end the loop, because the next one may succeed.
-                match save(&client, &file, self.max_rate).await {
-                    Ok(saved) => {
+                match saving.await {
+                    Ok((saved, file, label)) => {
                         // The backups go on if their reports cannot be printed.
                         if let Err(failure) = output::done(saved) {
                             output::note(format_args!("{}: {failure}", file.display()));
                         }
-                        forget_oldest(&self.file, self.keep as usize)?;
+                        let others = rotation::forget_oldest(&file, &label, self.keep as usize)?;
+                        if std::mem::replace(&mut known_others, others) < others {
+                            output::note(format_args!(
+                                "{}: --keep leaves {others} backups alone, because they are not known to be of this cluster",
+                                self.file.display()
+                            ));
+                        }
                     }
                     Err(failure) => {
-                        output::note(format_args!("{}: the backup failed: {failure}", file.display()))
+                        output::note(format_args!("{}: the backup failed: {failure}", self.file.display()))
                     }
                 }
                 tokio::time::sleep(every).await;
@@ -166,31 +177,6 @@ impl Save {
         output::note(saved);
         Ok(())
     }
-}
-
-/// The name of an automatic backup, in the form [`NAME_FORM`].
-fn name_at(time: SystemTime) -> String {
-    format!("{}.db.{COMPRESSED}", humantime::format_rfc3339_seconds(time)).replace(':', "")
-}
-
-/// Whether `--every` has given this name. Users may keep other backups in the same directory.
-fn is_automatic(file: &Path) -> bool {
-    let name = file.file_name().unwrap_or_default().as_encoded_bytes();
-    let fits = |(byte, form): (&u8, u8)| if form == b'0' { byte.is_ascii_digit() } else { *byte == form };
-    name.len() == NAME_FORM.len() && name.iter().zip(NAME_FORM.bytes()).all(fits)
-}
-
-/// Deletes the oldest automatic backups. Their names begin with their time, so the order of the names is the
-/// order of the backups. Another process may save to the same directory, and delete the same files.
-fn forget_oldest(dir: &Path, keep: usize) -> Result<(), Failure> {
-    let files = fs::read_dir(dir).map_err(cannot("read", dir))?.filter_map(|entry| Some(entry.ok()?.path()));
-    let mut backups: Vec<PathBuf> = files.filter(|file| is_automatic(file)).collect();
-    backups.sort();
-    let old = backups.len().saturating_sub(keep);
-    backups.drain(..old).try_for_each(|file| match fs::remove_file(&file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(cannot("remove", &file)),
-    })
 }
 
 /// Puts the followers first in the client's list of nodes, because the leader has the most work.
@@ -233,8 +219,8 @@ fn name_of(path: &Path) -> &Path {
     if path == Path::new("-") { Path::new("standard output") } else { path }
 }
 
-/// Saves a backup, and returns a line about it.
-async fn save(client: &Client, path: &Path, max_rate: Option<u32>) -> Result<String, Failure> {
+/// Saves a backup with `label` after it, and returns a line about it.
+async fn save(client: &Client, path: &Path, max_rate: Option<u32>, label: &[u8]) -> Result<String, Failure> {
     for others in (0..client.endpoints().len()).rev() {
         let mut download = followers_first(client).await?.download("/v1/snapshot").await?;
         if others > 0 {
@@ -244,6 +230,9 @@ async fn save(client: &Client, path: &Path, max_rate: Option<u32>) -> Result<Str
         let is_file = target.is_file();
         match write(&mut download, &target, path, max_rate).await {
             Ok(bytes) => {
+                let mut file = target.file();
+                file.write_all(label).map_err(cannot("write to", path))?;
+                let bytes = bytes + label.len() as u64;
                 target.finish().map_err(cannot("write to", path))?;
                 let revision = download.revision().unwrap_or_default();
                 return Ok(format!("{}: revision {revision}, {bytes} bytes", path.display()));
@@ -340,10 +329,14 @@ impl RestoreFile {
 
 impl Restore {
     /// The settings of the flags, completed from the environment and from the file of `--config`.
-    pub fn config(&self) -> Result<Config, Failure> {
+    fn written(&self) -> WrittenSettings {
         let mut written = self.settings.clone();
         settings::complete(&mut written);
-        written.resolve().map(|(_, config)| config).map_err(Failure::usage)
+        written
+    }
+
+    pub fn config(&self) -> Result<Config, Failure> {
+        self.written().resolve().map(|(_, config)| config).map_err(Failure::usage)
     }
 
     /// Creates the new node's directory, and prints what it contains.
@@ -354,32 +347,10 @@ impl Restore {
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;
         output::done(format_args!(
-            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `bellwether serve --data-dir {0}`. Other nodes join with `bellwether serve --join URL`",
+            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. Other nodes join with `bellwether serve --join URL`",
             dir.display(),
-            config.name
+            config.name,
+            settings::serve_command(&self.written(), dir)
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn only_old_automatic_backups_are_deleted() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let automatic =
-            [1, 2, 3].map(|hour| name_at(SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hour)));
-        let by_hand = ["0.db.zst", "before-the-upgrade.db.zst", "1970-01-01.db.zst"].map(str::to_owned);
-        for name in automatic.iter().chain(&by_hand) {
-            fs::write(dir.path().join(name), "").expect("written");
-        }
-        forget_oldest(dir.path(), 1).expect("deleted");
-        let left = fs::read_dir(dir.path()).expect("readable").flatten();
-        let left: BTreeSet<String> =
-            left.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
-        assert_eq!(left, automatic.into_iter().skip(2).chain(by_hand).collect());
     }
 }

@@ -4,13 +4,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Failure, cannot};
+use super::{Failure, cannot, output};
 use crate::config::Config;
 use crate::env::Workers;
 use crate::env::overlay::OverlayDisk;
 use crate::node::Survivor;
 
-/// Returns the nodes in the order of their logs, the newest last. `temporary` gets files without names.
+/// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory.
+/// `temporary` gets files without names.
 pub async fn read<'a>(
     dirs: &'a [PathBuf],
     temporary: &Path,
@@ -24,11 +25,15 @@ pub async fn read<'a>(
         }
         let disk = OverlayDisk::open(dir, temporary).map_err(cannot("read", dir))?;
         let node = Survivor::open(config, Arc::new(disk), &Workers::Threads).await;
-        nodes.push((dir.as_path(), node.map_err(cannot("read", dir))?));
+        let node = node.map_err(cannot("read", dir))?;
+        node.flaws.iter().for_each(|flaw| output::note(format_args!("{}: {flaw}", dir.display())));
+        nodes.push((dir.as_path(), node));
     }
-    nodes.sort_by_key(|(_, node)| node.last);
-    if let Some((_, newest)) = nodes.last()
-        && let Some((other, _)) = nodes.iter().find(|(_, node)| node.cluster != newest.cluster)
+    nodes.sort_by_key(|(_, node)| (!node.has_gaps, node.last, node.can_start));
+
+    let mut clusters = nodes.iter().rev().filter_map(|(dir, node)| Some((dir, node.ids?.0)));
+    if let Some((_, newest)) = clusters.next()
+        && let Some((other, _)) = clusters.find(|(_, cluster)| *cluster != newest)
     {
         return Err(Failure::error(format!("{} belongs to another cluster: leave it out", other.display())));
     }

@@ -221,3 +221,13 @@ async fn the_command_waits_until_the_restarted_node_is_ready() {
         assert_eq!(table.lines().filter(|line| line.ends_with(" yes")).count(), 3, "{table}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_up_is_ready_when_its_start_returns() {
+    let up = crate::support::Up::start(&[]).await;
+    for (command, node) in [("node kill node-2 && bellwether node start node-2", 2), ("node add", 4)] {
+        let said = up.run(&format!("bellwether {command}")).expect(command);
+        let ready = crate::support::Request::get("/readyz").send(up.port(node)).await.expect("an answer");
+        assert_eq!(ready.status, 200, "{said}: {}", ready.text());
+    }
+}

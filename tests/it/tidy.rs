@@ -135,7 +135,7 @@ fn the_world_is_behind_seams() {
         "rand::random",
         "Uuid::new_v4",
     ];
-    let allowed = ["env/", "cli/", "serve.rs", "main.rs"];
+    let allowed = ["env/", "cli/", "serve.rs", "serve/", "main.rs"];
     nowhere("use crate::env instead", offences(&[""], &allowed, &world));
     // A simulation controls tokio's clock, but not that of the standard library.
     let imports = offences(&[""], &allowed, &["use std::time::"]);

@@ -93,7 +93,7 @@ impl Player {
         if !begins {
             self.note_leader().await;
         }
-        let request = supervisor::Request { action, node };
+        let request = supervisor::Request::new(action, node);
         let reply = supervisor::ask(&self.socket, &request).await;
         reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))?.map(|done| done.text)
     }
@@ -140,7 +140,7 @@ impl Player {
     }
 
     async fn processes(&self) -> Result<Vec<NodeProcess>, String> {
-        let request = supervisor::Request { action: NodeAction::List, node: String::new() };
+        let request = supervisor::Request::new(NodeAction::List, String::new());
         Ok(supervisor::ask(&self.socket, &request).await.map_err(|error| error.to_string())??.nodes)
     }
 

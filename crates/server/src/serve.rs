@@ -7,20 +7,17 @@
 //! The ports open first ([`Ports`]), and then the node reads its data. With a large store that takes minutes,
 //! in which health checks are answered already: a supervisor must not take the node for a dead one.
 
-use std::fs;
+mod credentials;
+
 use std::future::{Future, pending, ready};
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ::http::{Request, Response};
 use axum::body::Body;
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either};
 use tokio::runtime::Handle;
@@ -30,13 +27,15 @@ use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 use crate::api::{self, Protocols, etcd, http, surfaces};
-use crate::config::{AuthToken, Certificates, Config, ListenAddress, ListenUrl, Listeners, Memory};
+use crate::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
 use crate::env::net::{Audience, Listener, Remote, bind_file};
 use crate::env::threads::run_on;
-use crate::env::{Jwt, Secret, Security, Tls, World, open_files, process, random, tls};
+use crate::env::{Security, World, open_files, process};
 use crate::metrics::Metrics;
 use crate::node::{Exit, Node, still_opening, take_over};
 use crate::server::{self, Application, Door, DoorSecurity, Entrance, Life, Limits, ReplyBody, RequestBody};
+
+pub use self::credentials::check_files;
 
 /// The route of messages between members. All other paths are for clients.
 const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
@@ -44,8 +43,6 @@ const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
 /// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
 /// each opened twice), the table, a snapshot, connections to peers, and room for more segments.
 const FILES_KEPT: usize = 256;
-/// An attacker could guess a shorter secret.
-const MIN_SECRET_BYTES: usize = 16;
 /// The minimum of connections for clients, however few files the process may open.
 const MIN_CONNECTIONS: usize = 16;
 /// The time that a stopping node without a leader gives the requests that it can answer alone.
@@ -59,15 +56,8 @@ pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
         fit_connections(&mut config);
         let world = World::real(&config.data_dir, config.serving_threads)
             .map_err(|error| anyhow::anyhow!("DATA_DIR {}: {error}", config.data_dir.display()))?;
-        let secret = config.cluster_secret_file.as_deref().map(secret_in).transpose()?;
-        make_certificate(&config)?;
-        let tls = Tls::load(&config.tls).map_err(anyhow::Error::msg)?;
-        let tokens = match &config.auth_token {
-            AuthToken::Simple => None,
-            AuthToken::Jwt(config) => Some(Jwt::load(config).map_err(anyhow::Error::msg)?),
-        };
-        let world = world.beside_etcd(&config.data_dir)?;
-        let world = world.secured(Security { secret, tls, tokens });
+        let security = credentials::load(&config)?;
+        let world = world.beside_etcd(&config.data_dir)?.secured(security);
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let stop = async move {
@@ -94,52 +84,6 @@ fn fit_connections(config: &mut Config) {
         );
         config.max_connections = spare;
     }
-}
-
-/// Reads the cluster's secret. If the file is missing, the node creates it, so users do not have to. If
-/// several nodes share the directory, only one of them creates the file.
-fn secret_in(file: &Path) -> anyhow::Result<Secret> {
-    let failed = |error: io::Error| {
-        anyhow::anyhow!("cannot read or create CLUSTER_SECRET_FILE {}: {error}", file.display())
-    };
-    if let Err(error) = fs::metadata(file) {
-        if error.kind() != io::ErrorKind::NotFound {
-            return Err(failed(error));
-        }
-        // The file is complete before it gets its name, and never replaces a file of another node.
-        let new = file.with_extension(format!("{:x}.new", u64::from_ne_bytes(random::bytes())));
-        let options = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
-        let written =
-            options.and_then(|mut new| writeln!(new, "{}", BASE64_STANDARD.encode(random::bytes::<32>())));
-        let linked = written.and_then(|()| fs::hard_link(&new, file));
-        let _ = fs::remove_file(&new);
-        linked.or_else(|error| if file.exists() { Ok(()) } else { Err(failed(error)) })?;
-    }
-    let secret = fs::read(file).map_err(failed)?;
-    let secret = secret.trim_ascii();
-    anyhow::ensure!(
-        secret.len() >= MIN_SECRET_BYTES,
-        "CLUSTER_SECRET_FILE {}: a secret of {} bytes is too short; use at least {MIN_SECRET_BYTES} bytes, or delete the file, so that the node creates a new one",
-        file.display(),
-        secret.len()
-    );
-    Ok(Secret::of(secret))
-}
-
-/// Creates the certificate of `AUTO_TLS` if it is missing or expires soon.
-fn make_certificate(config: &Config) -> anyhow::Result<()> {
-    let Some(Certificates { cert, key, .. }) = config.tls.clients.as_ref().filter(|_| config.tls.is_auto)
-    else {
-        return Ok(());
-    };
-    if tls::is_still_valid(cert) {
-        return Ok(());
-    }
-    let hosts = ["localhost", "127.0.0.1", "::1", config.name.as_str(), config.listen.as_str()];
-    let issued = tls::issue::self_signed(config.name.as_str(), &hosts.map(str::to_owned))?;
-    issued.store(cert, key)?;
-    tracing::info!("Created a self-signed certificate: {}", cert.display());
-    Ok(())
 }
 
 /// Runs until `stop` is ready, then drains. An error says why the node could not continue.

@@ -17,11 +17,9 @@ use std::env;
 
 use self::written::Written;
 use super::serve::Serve;
-use super::{Failure, etcd_data, output};
+use super::{Failure, dry_run, output};
 use crate::api::etcd::ETCD_VERSION;
 use crate::config::WrittenSettings;
-use crate::env::etcd_around;
-use crate::node::has_node;
 
 /// The name of the program under which it takes the flags of etcd.
 pub const PROGRAM: &str = "etcd";
@@ -67,19 +65,7 @@ fn describe(mut settings: WrittenSettings, remarks: &[String]) -> Result<(), Fai
     super::settings::complete(&mut settings);
     let (_, config) = settings.resolve().map_err(Failure::usage)?;
     remarks.iter().try_for_each(output::line)?;
-    let own = config.data_dir.display();
-    if has_node(&config.data_dir) {
-        return output::line(format_args!("{} would continue with its data in {own}", config.name));
-    }
-    if let Some(etcd) = etcd_around(&config.data_dir).map_err(Failure::error)? {
-        return etcd_data::describe(&etcd);
-    }
-    let start = match (config.joins, config.peers.as_slice()) {
-        (true, members) => format!("join the cluster of {}", members.join(", ")),
-        (false, []) => "found a cluster of one member".to_owned(),
-        (false, others) => format!("found a cluster with {}", others.join(", ")),
-    };
-    output::line(format_args!("{} would {start}, with its data in {own}", config.name))
+    dry_run::describe(&config)
 }
 
 fn variables() -> impl Iterator<Item = (String, String)> {

@@ -99,7 +99,7 @@ mod tests {
     use crate::env::supervisor::NodeAction;
 
     fn request() -> Request {
-        Request { action: NodeAction::Kill, node: "node-1".to_owned() }
+        Request::new(NodeAction::Kill, "node-1".to_owned())
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

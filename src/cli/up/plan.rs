@@ -3,6 +3,7 @@
 //! The first `up` writes them to `cluster.json`, and every later one reads them from there, because the
 //! members of a cluster are known by their names and addresses.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -16,6 +17,7 @@ use super::{Up, control};
 use crate::cli::context::Context;
 use crate::cli::{Failure, certs, settings};
 use crate::config::{Source, WrittenSettings};
+use crate::env::etcd_around;
 use crate::node::{WRITES_LOG_TARGET, has_node};
 
 /// Limit of nodes. More voters do not make a local cluster safer, and each one takes memory and a port.
@@ -96,15 +98,23 @@ impl Plan {
         std::fs::create_dir_all(&dir).map_err(|error| in_dir(&dir, "cannot be created", &error))?;
         let dir = dir.canonicalize().map_err(|error| in_dir(&up.data_dir, "cannot be found", &error))?;
         if has_node(&dir) {
-            let command = format!("bellwether serve --data-dir {}", dir.display());
+            let command = settings::serve_command(&WrittenSettings::default(), &dir);
             let failure = Failure::usage(format!("{} has the data of a single node", dir.display()));
             return Err(
                 failure.hint(format!("start that node with `{command}`, or choose another --data-dir"))
             );
         }
+        if has_node(&dir.join("bellwether"))
+            || etcd_around(&dir.join(name_of(1))).is_ok_and(|it| it.is_some())
+        {
+            return Err(in_dir(&dir, "cannot be used", &"it is a data directory of etcd"));
+        }
         let lock = lock(&dir)?;
         let known = read_shape(&dir)?;
         let mut shape = choose(known.as_ref(), up.nodes, up.port)?;
+        if known.is_none() {
+            check_nodes_fit(&dir, &shape)?;
+        }
         shape.tls |= up.tls;
         let (nodes, ca) = lay_out(&shape, &dir, up, &log)?;
         nodes.iter().try_for_each(check_port)?;
@@ -207,11 +217,31 @@ fn read_shape(dir: &Path) -> Result<Option<Shape>, Failure> {
     serde_json::from_slice(&text).map(Some).map_err(|error| in_dir(&path, "is damaged", &error))
 }
 
+/// Refuses a directory that has lost `cluster.json`, unless the new file describes the nodes in it. With other
+/// nodes, some data would be left out, or empty nodes would take the place of members.
+fn check_nodes_fit(dir: &Path, shape: &Shape) -> Result<(), Failure> {
+    let entries = std::fs::read_dir(dir).map_err(|error| in_dir(dir, "cannot be read", &error))?;
+    let nodes = entries.flatten().filter(|entry| has_node(&entry.path()));
+    let found: BTreeSet<u16> =
+        nodes.filter_map(|node| node.file_name().to_str()?.strip_prefix("node-")?.parse().ok()).collect();
+    let Some(last) = found.last().filter(|_| !shape.numbers().eq(found.iter().copied())) else {
+        return Ok(());
+    };
+    let names: Vec<String> = found.iter().copied().map(name_of).collect();
+    let message =
+        format!("{} has the data of {}, but cluster.json is missing", dir.display(), names.join(", "));
+    Err(Failure::error(message).hint(match usize::from(*last) == found.len() {
+        true => format!("put that file back, or continue with these nodes: add --nodes {last}"),
+        false => "put that file back, or salvage the data with `bellwether recover`".to_owned(),
+    }))
+}
+
 /// Writes a new file and renames it, so that a crash leaves either the old file or the new one.
 fn write_shape(dir: &Path, shape: &Shape) -> Result<(), Failure> {
     let (path, new) = (dir.join("cluster.json"), dir.join("cluster.json.new"));
     let text = serde_json::json!(shape).to_string();
     std::fs::write(&new, text)
+        .and_then(|()| File::open(&new)?.sync_all())
         .and_then(|()| std::fs::rename(&new, &path))
         .map_err(|error| in_dir(&path, "cannot be written", &error))
 }

@@ -23,7 +23,7 @@ use crate::cli::Failure;
 use crate::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
 use crate::lab::Laboratory;
 
-/// How long a restart waits for the node. Without a majority it will not be ready.
+/// How long a start or a restart waits for the node. Without a majority it will not be ready.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(50);
 
@@ -202,7 +202,7 @@ impl Supervisor {
         self.answer(waiting, end.index, done, restart && !wipes);
     }
 
-    /// Answers at once, or when a restarted node is ready, so that the next node can be restarted.
+    /// Answers at once, or when a started node is ready, so that the user's next command finds it serving.
     fn answer(
         &self,
         waiting: Vec<oneshot::Sender<Reply>>,
@@ -233,7 +233,10 @@ impl Supervisor {
 
     async fn on_question(&mut self, Asked { request, reply }: Asked) {
         match request.action {
-            NodeAction::Add => return drop(reply.send(self.add())),
+            NodeAction::Add => {
+                let done = self.add();
+                return self.answer(vec![reply], self.slots.len() - 1, done, request.awaits_ready);
+            }
             NodeAction::List => return drop(reply.send(Ok(self.list()))),
             NodeAction::Play | NodeAction::Judge => {
                 let Some(lab) = &self.lab else {
@@ -288,7 +291,17 @@ impl Supervisor {
                 return slot.waiting.push(reply);
             }
         };
-        self.answer(vec![reply], index, done, request.action == NodeAction::Restart);
+        let when_ready = match request.action {
+            // Without a majority, the user's next command is the one that starts another node.
+            NodeAction::Start => request.awaits_ready && self.majority_runs(),
+            action => action == NodeAction::Restart,
+        };
+        self.answer(vec![reply], index, done, when_ready);
+    }
+
+    fn majority_runs(&self) -> bool {
+        let members = self.slots.iter().filter(|slot| !slot.removed);
+        members.clone().filter(|slot| slot.orders.is_some() && !slot.paused).count() > members.count() / 2
     }
 
     /// All nodes that have not left the cluster.
@@ -299,12 +312,12 @@ impl Supervisor {
         Done { text: nodes.iter().map(line).collect::<Vec<_>>().join("\n"), nodes, ..Done::default() }
     }
 
-    fn add(&mut self) -> Reply {
+    fn add(&mut self) -> Result<String, String> {
         let spec = self.plan.add().map_err(|failure| failure.to_string())?;
         let (name, url) = (spec.name.clone(), spec.url.clone());
         self.slots.push(Slot::new(spec));
         self.start(self.slots.len() - 1)?;
-        Ok(format!("{name} joins at {url}; `bellwether member list` shows when it votes").into())
+        Ok(format!("{name} joins at {url}; `bellwether member list` shows when it votes"))
     }
 
     async fn remove(&mut self, index: usize) -> Reply {

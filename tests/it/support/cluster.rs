@@ -216,7 +216,11 @@ impl Cluster {
 
     /// Starts a node that may refuse to run. Returns its exit code if it has ended.
     pub async fn try_start(&self, i: usize) -> Result<(), Option<i32>> {
-        let process = Process::start(&self.env_of(i), &self.log_path(self.name(i)));
+        self.try_start_with(i, &self.env_of(i)).await
+    }
+
+    pub async fn try_start_with(&self, i: usize, env: &[(String, String)]) -> Result<(), Option<i32>> {
+        let process = Process::start(env, &self.log_path(self.name(i)));
         *self.process(i) = Some(process);
         eventually(PATIENCE, || async {
             if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {

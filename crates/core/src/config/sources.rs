@@ -112,6 +112,12 @@ impl WrittenSettings {
         self.values.get(flag).map(|value| &value.source)
     }
 
+    /// The flags that say the same as the flags and variables that the user has written.
+    pub fn as_flags(&self) -> impl Iterator<Item = (&str, &OsStr)> {
+        let outside_file = self.values.iter().filter(|(_, value)| !matches!(value.source, Source::File(_)));
+        outside_file.map(|(flag, value)| (flag.as_str(), value.text.as_os_str()))
+    }
+
     pub fn forget(&mut self, flag: &str) {
         self.values.remove(flag);
     }

@@ -80,7 +80,9 @@ pub(super) fn files_in(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in entries {
         let entry = entry.map_err(cannot("read", dir))?;
-        if entry.file_type()?.is_file() {
+        // A link counts as a file, even if its target is missing: otherwise it would be taken for free space.
+        let kind = entry.file_type()?;
+        if kind.is_file() || (kind.is_symlink() && !entry.path().is_dir()) {
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
     }

@@ -18,6 +18,7 @@ pub mod overlay;
 pub mod planted;
 pub mod process;
 pub mod random;
+pub mod scratch;
 pub mod secret;
 pub mod security;
 pub mod supervisor;

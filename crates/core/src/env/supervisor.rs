@@ -21,7 +21,7 @@ pub enum NodeAction {
     Kill,
     /// SIGTERM: the node finishes requests, hands over the leadership and ends
     Stop,
-    /// Start the node again with its data
+    /// Start the node again with its data, and wait until it is ready
     Start,
     /// Stop the node if it runs, start it, and wait until it is ready
     Restart,
@@ -31,7 +31,7 @@ pub enum NodeAction {
     Resume,
     /// Kill the node, delete its data and start it again. The other nodes send it their data
     Wipe,
-    /// Add a new node to the cluster. The command needs no name
+    /// Add a new node to the cluster, and wait until it is ready. The command needs no name
     Add,
     /// Remove the node from the cluster permanently, and stop it
     Remove,
@@ -51,6 +51,16 @@ pub struct Request {
     /// Empty if the action needs no node.
     #[serde(default)]
     pub node: String,
+    /// Whether the reply to `start` and `add` waits until the node is ready. Lessons and the page show the start
+    /// itself, and do not wait.
+    #[serde(default)]
+    pub awaits_ready: bool,
+}
+
+impl Request {
+    pub fn new(action: NodeAction, node: String) -> Self {
+        Self { action, node, awaits_ready: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::env::World;
+use crate::env::{Disk, Workers, World};
 use crate::metrics::Metrics;
-use crate::types::{ClusterId, MemberId};
+use crate::types::{ClusterId, LogIndex, MemberId, MemberName};
 
 use super::consensus::network::faults::Faults;
 use super::consensus::network::pool::PeerRefusal;
@@ -28,10 +28,10 @@ use super::leases::Leases;
 use super::membership::addresses::{self, Locator};
 use super::membership::bootstrap::run::Bootstrap;
 use super::membership::changes::Members;
+use super::membership::directory::{Directory, State};
 use super::membership::hello::LocalNode;
 use super::membership::identity::Identity;
 use super::membership::register::{Progress, Registration};
-use super::membership::restore;
 use super::membership::runs::Runs;
 use super::membership::takeover;
 use super::narrate::writes::WriteStory;
@@ -63,9 +63,55 @@ impl Tasks {
     }
 }
 
+/// Makes the first writes to a usable directory, and counts this start.
+fn start_storage(
+    mut directory: Directory,
+    config: &Config,
+    world: &World,
+    metrics: &Arc<Metrics>,
+) -> io::Result<(Identity, Log, Store)> {
+    let World { disk, workers, .. } = world;
+    directory.tidy(disk.as_ref())?;
+    let Directory { state, mut identity, log, table } = directory;
+    if matches!(state, State::Empty) {
+        // A log or a table without an identity would be refused.
+        identity.save(disk.as_ref())?;
+    }
+
+    let log = Log::start(log, disk.clone(), workers, config.into(), metrics.clone())?;
+    let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
+    let store = Store::start(table, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
+
+    // A killed process may have renamed the table without a sync.
+    disk.sync_dir("")?;
+    identity.table_index = Some(table_index(&store));
+    identity.count_start(disk.as_ref())?;
+    Ok((identity, log, store))
+}
+
+fn table_index(store: &Store) -> LogIndex {
+    store.durable().last.map_or(0, |last| last.index)
+}
+
+/// An error of the disk, and what to do about it.
+fn with_advice(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
+            "the disk of DATA_DIR is full: {error}. Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all acknowledged writes"
+        ),
+        _ => error.to_string(),
+    }
+}
+
 impl Node {
-    /// Reads the directory: identity, log and store, whose workers start. Nothing is sent yet. A large store
-    /// takes minutes. Needs a tokio runtime.
+    /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
+    /// has the data of a member.
+    pub fn check_directory(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<bool> {
+        Directory::inspect(disk, name, workers).usable().map(|found| found.identity.begun().is_some())
+    }
+
+    /// Reads the directory, and refuses it unchanged unless its parts belong together. Then the workers of the
+    /// log and the store start. Nothing is sent yet. A large store takes minutes. Needs a tokio runtime.
     pub fn open(config: Config, mut world: World, metrics: Arc<Metrics>) -> io::Result<Self> {
         let disk_faults = DiskFaults::default();
         let jumping_clock = JumpingClock::new(world.clock.clone());
@@ -74,29 +120,12 @@ impl Node {
             world.clock = Arc::new(jumping_clock.clone());
         }
         let disk = world.disk.clone();
-        let identity = Identity::load(disk.as_ref(), &config.name)?;
-        restore::check_complete(disk.as_ref(), &identity)?;
-        takeover::check_present(&identity, world.etcd.as_ref())?;
-        if identity.begun().is_none() {
-            // A seed that was never begun, or a set that was given up: nothing was done
-            // under it.
-            forget_log_and_store(disk.as_ref())?;
-        }
-        let log_options = (&config).into();
-        let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
-        // Either reads all that it has, and neither needs the other for it.
-        let (log, store) = world.workers.both(
-            "log-open",
-            || Log::open(disk.clone(), &world.workers, log_options, metrics.clone()),
-            || Store::open(disk.clone(), &world.workers, read_cache_bytes, metrics.clone()),
-        )?;
-        let (log, store) = (log?, store?);
-        if identity.begun().is_some() && log.last_id().is_none() && log.vote().is_none() {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "this data directory belongs to a cluster, but its log is missing, and with it the votes of this node. Empty the whole directory and start the node again: it rejoins as a learner",
-            ));
-        }
+        let directory = Directory::inspect(disk.as_ref(), &config.name, &world.workers).usable()?;
+        takeover::check_present(&directory.identity, world.etcd.as_ref())?;
+        let opened = start_storage(directory, &config, &world, &metrics);
+        let (identity, log, store) =
+            opened.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+
         let faults = match config.lab || !config.replication_delay.is_zero() {
             true => Faults::possible(config.replication_delay),
             false => Faults::default(),
@@ -152,12 +181,23 @@ impl Node {
                 Ok(running) => self.watch(&running.consensus).await,
                 Err(exit) => exit,
             };
+            // Consensus reports a failure of the storage in its own terms.
+            let exit = match self.shared.log.failure().or_else(|| self.shared.store.failure()) {
+                Some(error) => Exit::Failed(format!("this node stopped: {}", with_advice(&error))),
+                None => exit,
+            };
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
             }
             tasks.0.shutdown().await;
             self.stop().await;
-            exit
+            match exit {
+                // They have no data. The next start must not read them while this node's workers close them.
+                Exit::StartAfresh => {
+                    forget_log_and_store(self.shared.world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
+                }
+                Exit::Failed(_) => exit,
+            }
         })
     }
 
@@ -184,9 +224,15 @@ impl Node {
         if let Err(error) = self.shared.store.checkpoint().await {
             tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
         }
-        // Who drains has closed its port by now.
         let store = &self.shared.store;
-        // A run that never recovered has less than an earlier one may have shown.
+        if self.shared.health.is_draining()
+            && let Err(error) =
+                self.shared.local.change_identity(|it| it.table_index = Some(table_index(store)))
+        {
+            tracing::warn!(%error, "cannot record how far the table has come");
+        }
+        // Who drains has closed its port by now. A run that never recovered has less than an earlier one may
+        // have shown.
         if self.shared.health.is_draining()
             && self.shared.reads.has_recovered()
             && store.durable().last == store.applied().last

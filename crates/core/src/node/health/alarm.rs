@@ -6,6 +6,7 @@ use std::fmt;
 use std::io;
 
 use crate::node::consensus::MissingEntries;
+use crate::node::storage::MOVE_ASIDE;
 use crate::proto::data as pb;
 use crate::types::{LogId, MemberName};
 
@@ -22,9 +23,10 @@ pub struct Alarm {
     pub others_lost_it: bool,
 }
 
-const MEND: &str = "Stop this node, empty its DATA_DIR and start it again: it rejoins and receives the data from the other nodes";
-const MEND_LOST: &str = "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries. Then empty the DATA_DIR and start the node again: it rejoins with the data of the other nodes";
-const MEND_DOUBT: &str = "Start the nodes that are down: the next comparison with a majority decides. Do not empty a DATA_DIR before that. In a cluster of two there is no majority: see docs/operations.md";
+const MEND: &str = "Stop this node";
+const MEND_LOST: &str =
+    "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries";
+const MEND_DOUBT: &str = "Start the nodes that are down: the next comparison with a majority decides. Keep every DATA_DIR as it is until then. In a cluster of two there is no majority: see docs/operations.md";
 
 impl Alarm {
     /// These nodes are a majority and have another state than this node.
@@ -69,12 +71,11 @@ impl Alarm {
 
 impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mend = match self.certain {
-            _ if self.others_lost_it => MEND_LOST,
-            true => MEND,
-            false => MEND_DOUBT,
-        };
-        write!(f, "{}. {mend}", self.why)
+        match self.certain {
+            _ if self.others_lost_it => write!(f, "{}. {MEND_LOST}. {MOVE_ASIDE}", self.why),
+            true => write!(f, "{}. {MEND}. {MOVE_ASIDE}", self.why),
+            false => write!(f, "{}. {MEND_DOUBT}", self.why),
+        }
     }
 }
 

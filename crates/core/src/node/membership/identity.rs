@@ -12,7 +12,7 @@ use crate::node::storage::data_dir;
 use crate::proto::data as pb;
 use crate::proto::log::EtcdData;
 use crate::proto::peer::Run;
-use crate::types::{ClusterId, Incarnation, MemberId, MemberName};
+use crate::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};
 use super::invalid;
@@ -31,6 +31,8 @@ pub struct Identity {
     pub alarm: Option<Alarm>,
     /// The data of an etcd that this node takes over, or has taken over.
     pub etcd: Option<EtcdData>,
+    /// The table on disk has reached this entry. `None` if an older version has run here last.
+    pub table_index: Option<LogIndex>,
 }
 
 /// How far this directory has come.
@@ -60,49 +62,45 @@ pub enum Origin {
 }
 
 impl Identity {
-    /// Reads the directory's identity, or makes one; counts this start. On disk when it
-    /// returns.
-    pub fn load(disk: &dyn Disk, name: &MemberName) -> io::Result<Self> {
-        let mut identity = Self::read(disk, name)?;
-        identity.run.starts += 1;
-        identity.save(disk)?;
-        Ok(identity)
+    /// The identity of a directory that has none yet.
+    pub fn new(name: &MemberName) -> Self {
+        Self {
+            name: name.clone(),
+            run: Run { starts: 0, nonce: rand::Rng::next_u64(&mut rng()) },
+            incarnation: new_incarnation(name),
+            membership: Membership::None,
+            refused: BTreeSet::new(),
+            alarm: None,
+            etcd: None,
+            table_index: Some(0),
+        }
     }
 
-    /// Reads the directory's identity, or makes one that is not on disk yet.
-    pub fn read(disk: &dyn Disk, name: &MemberName) -> io::Result<Self> {
+    /// Returns `None` if the directory has no identity.
+    pub fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+        data_dir::load_identity(disk)?.map(Self::decode).transpose()
+    }
+
+    /// Counts this start. On disk when it returns.
+    pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        self.run.starts += 1;
+        self.save(disk)
+    }
+
+    fn decode(stored: pb::Identity) -> io::Result<Self> {
         let nonce = rand::Rng::next_u64(&mut rng());
-        match data_dir::load_identity(disk)? {
-            Some(stored) => Self::decode(stored, name, nonce),
-            None => Ok(Self {
-                name: name.clone(),
-                incarnation: new_incarnation(name),
-                run: Run { starts: 0, nonce },
-                membership: Membership::None,
-                refused: BTreeSet::new(),
-                alarm: None,
-                etcd: None,
-            }),
-        }
-    }
-
-    fn decode(stored: pb::Identity, name: &MemberName, nonce: u64) -> io::Result<Self> {
-        if stored.name != name.as_str() {
-            return Err(invalid(format!(
-                "this data directory belongs to {}, this node is called {name}: set NODE_ID={} or choose another DATA_DIR",
-                stored.name, stored.name
-            )));
-        }
+        let name = MemberName::parse(&stored.name).map_err(invalid)?;
         let incarnation = Incarnation::from_slice(&stored.incarnation)
             .ok_or_else(|| invalid("identity: bad incarnation"))?;
         Ok(Self {
-            name: name.clone(),
+            name,
             incarnation,
             run: Run { starts: stored.starts, nonce },
             membership: stored.cluster.map_or(Ok(Membership::None), decode_membership)?,
             refused: stored.refused_clusters.into_iter().map(ClusterId).collect(),
             alarm: stored.alarm.map(Alarm::decode),
             etcd: stored.etcd,
+            table_index: stored.table_index,
         })
     }
 
@@ -116,6 +114,7 @@ impl Identity {
             refused_clusters: self.refused.iter().map(|cluster| cluster.0).collect(),
             alarm: self.alarm.as_ref().map(Alarm::encode),
             etcd: self.etcd.clone(),
+            table_index: self.table_index,
         };
         data_dir::store_identity(disk, &message)
     }
@@ -203,9 +202,14 @@ mod tests {
         MemberName::parse("node-1").expect("a name")
     }
 
+    fn start(disk: &FakeDisk) -> io::Result<Identity> {
+        let mut identity = Identity::read(disk)?.unwrap_or_else(|| Identity::new(&name()));
+        identity.count_start(disk).map(|()| identity)
+    }
+
     /// A node's life as far as its identity goes: each step is on disk before the next.
     fn life(disk: &FakeDisk, reached: &mut Vec<Identity>) -> io::Result<()> {
-        let mut identity = Identity::load(disk, &name())?;
+        let mut identity = start(disk)?;
         reached.push(identity.clone());
         let founder = Founder {
             name: name(),
@@ -248,7 +252,7 @@ mod tests {
                 cut |= life(&disk, &mut reached).is_err();
                 disk.crash(&mut SmallRng::seed_from_u64(seed));
                 let Some(last) = reached.last() else { continue };
-                let found = Identity::load(&disk, &name()).expect("loads");
+                let found = start(&disk).expect("loads");
                 assert!(found.run.starts > last.run.starts, "{operations} {seed}");
                 let next = &all[reached.len().min(all.len() - 1)];
                 let may_be_next = found.incarnation == last.incarnation

@@ -2,6 +2,7 @@
 //!
 //! - `bootstrap` founds the cluster or finds it, and `join` lets a node with an empty directory in.
 //! - `changes` lists the members and changes them: for operators, and by itself.
+//! - `directory` finds out what a data directory holds, and whether a node may use it.
 //! - `identity` is the record that a data directory has of itself. With `hello`, nodes ask each other who they
 //!   are, and `refused` finds out why a peer does not answer.
 //! - `addresses` finds members that have moved.
@@ -13,6 +14,7 @@
 pub mod addresses;
 pub mod bootstrap;
 pub mod changes;
+pub mod directory;
 pub mod hello;
 mod hello_times;
 pub mod identity;

@@ -42,6 +42,7 @@ use crate::node::consensus::Consensus;
 use crate::node::consensus::network::{RefusalKind, refusal, refusal_kind};
 use crate::node::consensus::view::MemberView;
 use crate::node::health::Health;
+use crate::node::storage::MOVE_ASIDE;
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::Store;
 use crate::node::writes::formats::{Version, Versions};
@@ -354,7 +355,7 @@ impl Registration {
             tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
         }
         let why = format!(
-            "another process runs, or ran later, with this data directory (member {member}, start {}; known start {}): this directory is a copy, or was put back to an older one. If the other process is still running, stop this one. Otherwise, empty this DATA_DIR and start the node again: it rejoins and receives the data from the other nodes",
+            "another process runs, or ran later, with this data directory (member {member}, start {}; known start {}): this directory is a copy, or was put back to an older one. If the other process is still running, stop this one. {MOVE_ASIDE}",
             run.starts, known.starts
         );
         refusal(RefusalKind::CopiedDirectory, why)
@@ -371,7 +372,7 @@ impl Registration {
         if let Some(acknowledged) = peer.and_then(|peer| peer.acknowledged_beyond(request.term, last)) {
             let end = last.map_or("is empty".to_owned(), |last| format!("ends at entry {}", last.index));
             let why = format!(
-                "the log of member {from} {end}, but it acknowledged entry {} to {name}: its DATA_DIR was replaced by an older copy, or its disk lost synced data. Empty this DATA_DIR and start the node again: it rejoins and receives the data from the other nodes",
+                "the log of member {from} {end}, but it acknowledged entry {} to {name}: its DATA_DIR was replaced by an older copy, or its disk lost synced data. {MOVE_ASIDE}",
                 acknowledged.index
             );
             tracing::error!("refused a member: {why}");

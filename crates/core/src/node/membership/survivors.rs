@@ -3,6 +3,10 @@
 //! Opening the log and the table of a node changes both. So the caller hands over disks that keep the
 //! changes elsewhere (`env/overlay.rs`). A new cluster is made of the node that has the longest log
 //! (`restore`): it has another id, so nodes that come back from the old one are refused.
+//!
+//! A directory on which no node can start still gives what it has. A lone table is the data at an earlier moment.
+//! A lone log is applied to an empty table, which gives all data if the log reaches back to its first entry.
+//! [`Survivor::flaws`] says what may be missing.
 
 use std::io;
 use std::sync::Arc;
@@ -13,12 +17,14 @@ use crate::config::Config;
 use crate::env::{Disk, Workers};
 use crate::metrics::Metrics;
 use crate::node::consensus::types::decode_membership_bytes;
-use crate::node::storage::data_dir;
-use crate::node::storage::log::{EntryKind, Log};
-use crate::node::storage::mvcc::{Backup, Store};
+use crate::node::storage::log::salvage::{self, Stretch};
+use crate::node::storage::log::{EntryKind, FoundLog};
+use crate::node::storage::mvcc::{Backup, FoundTable, Store};
 use crate::proto::log::CommandBatch;
-use crate::types::{ClusterId, LogId, MemberId, MemberName, Revision};
+use crate::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 
+use super::directory::{Directory, State};
+use super::identity::{Identity, Membership};
 use super::invalid;
 
 /// Read at once, of the log.
@@ -26,15 +32,22 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 
 /// A node that is left.
 pub struct Survivor {
-    pub name: String,
-    pub cluster: ClusterId,
-    pub member: MemberId,
-    /// Where its log ends.
+    /// `None` if the identity is lost.
+    pub name: Option<MemberName>,
+    /// `None` if the identity is lost, or names no cluster.
+    pub ids: Option<(ClusterId, MemberId)>,
+    /// The last entry that it has.
     pub last: Option<LogId>,
     /// With everything in its log.
     pub revision: Revision,
     /// Who votes, as far as it knows.
     pub voters: Vec<(MemberId, MemberName)>,
+    /// Whether a node could start on the directory.
+    pub can_start: bool,
+    /// Whether entries before `last` are missing. Then the cluster never had this state.
+    pub has_gaps: bool,
+    /// What is wrong with the directory, and which data may be missing therefore.
+    pub flaws: Vec<String>,
     store: Store,
     workers: Workers,
 }
@@ -43,53 +56,108 @@ impl Survivor {
     /// Reads a directory, and applies what its log has beyond its table. Entries that were never
     /// committed are among them: their writes were answered by nobody, and may have been done.
     pub async fn open(config: &Config, disk: Arc<dyn Disk>, workers: &Workers) -> io::Result<Self> {
-        let identity = data_dir::load_identity(disk.as_ref())?
-            .ok_or_else(|| invalid("the directory contains no data of a node"))?;
-        let cluster = identity.cluster.filter(|cluster| cluster.begun);
-        let cluster =
-            cluster.ok_or_else(|| invalid("this node was in no cluster, or was removed from it"))?;
-        let metrics = Arc::new(Metrics::default());
-        let log = Log::open(disk.clone(), workers, config.into(), metrics.clone())?;
-        let store = Store::open(disk, workers, 0, metrics)?;
-        let last = log.last_id();
-        while let Some(next) = store
-            .applied()
-            .last
-            .map_or(Some(0), |at| Some(at.index + 1))
-            .filter(|next| last.is_some_and(|last| *next <= last.index))
-        {
-            let end = last.map_or(next, |last| last.index + 1);
-            for entry in log.read(next..end, READ_BYTES)? {
-                match entry.kind {
-                    EntryKind::Blank => store.apply_blank(entry.id)?,
-                    EntryKind::Membership => store.apply_membership(entry.id, entry.payload)?,
-                    EntryKind::Batch => {
-                        let batch = CommandBatch::read(entry.payload, config.newest_format)?;
-                        store.apply(entry.id, &batch, false)?;
-                    }
-                }
+        let mut flaws = Vec::new();
+        let identity = unless_damaged(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
+        let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
+        let (can_start, table) = match directory {
+            Some(Directory { state: State::Member, table, .. }) => (true, table),
+            Some(Directory { state: State::UnfinishedRestore | State::UnfinishedTakeover, .. }) => {
+                return Err(invalid("the directory has only a part of a backup, or of the data of etcd"));
             }
+            _ => {
+                unless_damaged(FoundLog::read(disk.as_ref()), &mut flaws)?;
+                (false, unless_damaged(FoundTable::read(disk.as_ref(), workers), &mut flaws)?.flatten())
+            }
+        };
+
+        let table = table.filter(|table| table.applied.last.is_some());
+        let has_table = table.is_some();
+        if !has_table {
+            disk.remove("state.redb")?;
         }
-        let membership = store.applied().membership.bytes;
-        let voters = voters(&membership)?;
-        let (name, member, cluster) = (identity.name, MemberId(cluster.member), ClusterId(cluster.id));
-        Ok(Self {
-            name,
-            cluster,
-            member,
-            last,
-            revision: store.revision(),
-            voters,
-            store,
-            workers: workers.clone(),
-        })
+        let store = Store::start(table, disk.clone(), workers, 0, Arc::new(Metrics::default()))?;
+        store.log_is_durable_upto(LogIndex::MAX - 1);
+
+        let mut has_gaps = false;
+        for stretch in salvage::stretches(disk.as_ref())? {
+            let (next, first) = (next_index(&store), stretch.indexes().start);
+            if first > next && has_table {
+                flaws.push(format!(
+                    "the log has entries from {first} on, which are left out, because the table ends before entry {next}"
+                ));
+                break;
+            }
+            if first > next {
+                has_gaps = true;
+                flaws.push(format!(
+                    "the table is lost, and the log lacks entries {next} to {}: the keys, leases and users from them are missing, later conditional writes and counters may have other results, and revisions are lower than they were",
+                    first - 1
+                ));
+            }
+            apply(&stretch, &store, config)?;
+        }
+
+        let (applied, revision) = (store.applied(), store.revision());
+        if applied.last.is_none() && !can_start {
+            flaws.push("the directory contains no data of a node".to_owned());
+            return Err(invalid(flaws.join("; ")));
+        }
+        if !can_start {
+            flaws.push(format!(
+                "no node can start on this directory, and writes after revision {revision} may be missing"
+            ));
+        }
+        let ids = identity.as_ref().and_then(|identity| match identity.membership {
+            Membership::Begun { cluster, member, .. } | Membership::Removed { cluster, member } => {
+                Some((cluster, member))
+            }
+            Membership::None | Membership::Agreed(_) => None,
+        });
+        let voters = applied.membership.at.map_or(Ok(Vec::new()), |_| voters(&applied.membership.bytes))?;
+        let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
+        Ok(Self { name, ids, last, revision, voters, can_start, has_gaps, flaws, store, workers })
     }
 
     pub async fn backup(&self) -> io::Result<Backup> {
-        self.store.log_is_durable_upto(self.last.map_or(0, |last| last.index));
         self.store.flush().await?;
         self.store.backup_source()?.backup(&self.workers)
     }
+}
+
+/// Turns damage into a flaw. Other errors, such as a missing permission, are no reason to leave data out.
+fn unless_damaged<T>(read: io::Result<T>, flaws: &mut Vec<String>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            flaws.push(error.to_string());
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}
+
+fn next_index(store: &Store) -> LogIndex {
+    store.applied().last.map_or(0, |last| last.index + 1)
+}
+
+/// Applies the entries that the store does not have.
+fn apply(stretch: &Stretch, store: &Store, config: &Config) -> io::Result<()> {
+    while next_index(store) < stretch.indexes().end {
+        for entry in stretch.read(next_index(store), READ_BYTES)? {
+            // The table came from a later leader, who has replaced the rest of this log.
+            if store.applied().last.is_some_and(|last| entry.id.term < last.term) {
+                return Ok(());
+            }
+            match entry.kind {
+                EntryKind::Blank => store.apply_blank(entry.id)?,
+                EntryKind::Membership => store.apply_membership(entry.id, entry.payload)?,
+                EntryKind::Batch => {
+                    let batch = CommandBatch::read(entry.payload, config.newest_format)?;
+                    store.apply(entry.id, &batch, false)?;
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 fn voters(membership: &Bytes) -> io::Result<Vec<(MemberId, MemberName)>> {

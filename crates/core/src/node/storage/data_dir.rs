@@ -25,6 +25,9 @@ pub const FORMAT: u32 = 1;
 const HEADER_BYTES: usize = 20;
 const MAGIC_BYTES: usize = 8;
 
+const LOG: &str = "log";
+const TABLE: &str = "state.redb";
+
 /// One kind of file.
 struct FileKind {
     path: &'static str,
@@ -37,9 +40,27 @@ const IDENTITY: FileKind = FileKind { path: "identity", next: "identity.next", m
 const PEERS: FileKind = FileKind { path: "peers", next: "peers.next", magic: *b"BWPEERS\n" };
 const ADDRESSES: FileKind = FileKind { path: "addresses", next: "addresses.next", magic: *b"BWADDRS\n" };
 
-/// Whether this directory has ever held a node.
+/// Whether this directory has the identity, the table or the log of a node.
 pub fn has_node(dir: &Path) -> bool {
+    let mut log = dir.join(LOG).read_dir().into_iter().flatten().flatten();
     dir.join(IDENTITY.path).exists()
+        || dir.join(TABLE).exists()
+        || log.any(|file| is_segment(&file.file_name().to_string_lossy()))
+}
+
+fn is_segment(name: &str) -> bool {
+    name.strip_suffix(".seg").is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
+/// The files that a node writes only after its identity. Without an identity, they are the remains of a node.
+pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let is_ours =
+        |name: &String| [TABLE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..]);
+    let mut found: Vec<String> = disk.list("")?.into_iter().filter(is_ours).collect();
+    if disk.list(LOG)?.iter().any(|name| is_segment(name)) {
+        found.push(format!("{LOG}/"));
+    }
+    Ok(found)
 }
 
 /// Returns `None` if this directory never held a node.
@@ -72,18 +93,19 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
     store(disk, &ADDRESSES, &Addresses { format: FORMAT, ..addresses.clone() })
 }
 
-/// Removes the log and the table of a founding set that never began.
+/// Removes the log and the table. The caller must have proof that they hold no data (`membership/directory.rs`).
+/// Files of others stay.
 pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
-    for dir in ["log", ""] {
-        for name in disk.list(dir)? {
-            let path = if dir.is_empty() { name.clone() } else { format!("{dir}/{name}") };
-            if dir == "log" || name.starts_with("state.") {
-                disk.remove(&path)?;
-            }
-        }
+    let in_log = disk.list(LOG)?;
+    // The last one first, so that a crash leaves a log without gaps.
+    for name in in_log.iter().rev().filter(|name| super::log::is_own_file(name)) {
+        disk.remove(&format!("{LOG}/{name}"))?;
+        disk.sync_dir(LOG)?;
     }
-    if !disk.list("log")?.is_empty() {
-        disk.sync_dir("log")?;
+    for name in disk.list("")? {
+        if [TABLE, "state.redb.new", "state.index", "state.index.new"].contains(&&name[..]) {
+            disk.remove(&name)?;
+        }
     }
     disk.sync_dir("")
 }
@@ -169,14 +191,7 @@ fn refuse_newer(kind: &FileKind, format: u32) -> io::Result<()> {
 }
 
 fn damaged(kind: &FileKind, why: &str) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        format!(
-            "DATA_DIR/{} is damaged: {why}. Restore the directory from a backup, or empty it, so \
-             that the node rejoins as a new member; do not delete only this file",
-            kind.path
-        ),
-    )
+    super::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
 }
 
 #[cfg(test)]
@@ -289,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_or_cut_is_refused_with_the_fix() {
+    fn any_flipped_bit_or_cut_is_refused_with_the_cause() {
         let disk = FakeDisk::new();
         store_identity(&disk, &identity(1)).expect("store");
         store_peers(&disk, &runs(1)).expect("store");

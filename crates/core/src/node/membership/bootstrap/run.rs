@@ -14,6 +14,7 @@ use crate::types::{ClusterId, Incarnation, MemberId};
 
 use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, decide, must_abandon};
 use super::founding::{FoundingSet, member_id};
+use crate::node::membership::directory::removed;
 use crate::node::membership::hello::{Hello, LocalNode};
 use crate::node::membership::identity::{Membership, Origin};
 use crate::node::membership::{join, refused};
@@ -92,13 +93,6 @@ impl Waiting {
     }
 }
 
-fn removed(local: &LocalNode, cluster: ClusterId, member: MemberId) -> String {
-    format!(
-        "{} was removed from cluster {cluster}, where it was member {member}, and cannot return as the same member. To add it as a new member, start it with an empty DATA_DIR and --join",
-        local.config.name
-    )
-}
-
 /// Finds the cluster of this node or founds it, and notices if the node does not belong there any more.
 pub struct Bootstrap {
     pub local: Arc<LocalNode>,
@@ -111,9 +105,6 @@ impl Bootstrap {
     /// before.
     pub async fn find_cluster(&self) -> Result<(ClusterId, MemberId), Exit> {
         let local = &*self.local;
-        if let Membership::Removed { cluster, member } = local.identity.lock().membership {
-            return Err(Exit::Failed(removed(local, cluster, member)));
-        }
         let mut waiting = Waiting { since: tokio::time::Instant::now(), said: None };
         loop {
             if let Some(begun) = local.identity.lock().begun() {
@@ -197,7 +188,9 @@ impl Bootstrap {
             if join::is_removed(local, consensus).await {
                 let membership = Membership::Removed { cluster, member };
                 let saved = local.change_identity(|identity| identity.membership = membership);
-                return saved.map_or_else(Exit::failed, |()| Exit::Failed(removed(local, cluster, member)));
+                return saved.map_or_else(Exit::failed, |()| {
+                    Exit::Failed(removed(&local.config.name, cluster, member))
+                });
             }
             let membership = local.identity.lock().membership.clone();
             let hellos = ask_all(local, &local.config.peers).await;
@@ -241,7 +234,7 @@ fn another_cluster(cluster: ClusterId, hellos: &Hellos) -> Option<String> {
         return None;
     }
     Some(format!(
-        "this directory belongs to cluster {cluster}, but {url} is {} of cluster {theirs}: set PEERS to the nodes of this node's own cluster, or start with an empty DATA_DIR to join the other cluster",
+        "this directory belongs to cluster {cluster}, but {url} is {} of cluster {theirs}: set PEERS to the nodes of this node's own cluster, or start with another DATA_DIR to join the other cluster",
         hello.answer.name
     ))
 }

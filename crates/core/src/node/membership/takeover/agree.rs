@@ -103,7 +103,7 @@ impl Bootstrap {
         let known = hellos.iter().filter_map(|(_, hello)| hello.as_ref().ok()?.etcd.as_ref());
         if known.into_iter().any(|theirs| theirs.founds && theirs.index < etcd.committed) {
             return Err(Exit::Failed(
-                "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. To keep those writes, stop all nodes, empty their DATA_DIR, and start them again. To give them up, move etcd's directory `member` away, and start this node with --join".to_owned(),
+                "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give them up, move etcd's directory `member` away, and start this node with --join".to_owned(),
             ));
         }
         match join::ask(&self.local, cluster, hellos).await? {
@@ -126,7 +126,7 @@ fn urls(etcd: &EtcdData, peers: &[String]) -> Vec<String> {
 fn waits_for(etcd: &EtcdData, hellos: &Hellos) -> String {
     match etcd.source {
         source if ![0, etcd.member].contains(&source) => format!(
-            "waiting for member {source:x} of etcd, which has the newest data. If it is lost for good, empty DATA_DIR of this node, and start it again"
+            "waiting for member {source:x} of etcd, which has the newest data. If it is lost for good, move DATA_DIR of this node aside, and start it again"
         ),
         _ if hellos.iter().all(|(_, hello)| hello.is_ok()) => {
             "waiting for the other nodes to agree".to_owned()

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::env::World;
 use crate::node::consensus::types::{Aim, Member, encode_member};
+use crate::node::membership::directory::Directory;
 use crate::node::membership::identity::{Identity, Membership, Origin};
 use crate::node::membership::invalid;
-use crate::node::storage::data_dir::forget_log_and_store;
 use crate::node::storage::log::{Entry, EntryKind, Log};
 use crate::node::storage::mvcc::Restored;
 use crate::proto::log::{EtcdData, VoterSet};
@@ -32,15 +32,15 @@ const FIRST: LogId = LogId { term: 0, index: 0 };
 pub async fn found(
     config: &Config,
     world: &World,
-    mut identity: Identity,
+    directory: Directory,
     etcd: StoppedEtcd,
 ) -> io::Result<()> {
     let (began, disk) = (Instant::now(), &world.disk);
-    let data = identity.etcd.clone().ok_or_else(|| invalid("there is no etcd to take over"))?;
-    let membership = membership(config, &identity, &data);
+    let data = directory.identity.etcd.clone().ok_or_else(|| invalid("there is no etcd to take over"))?;
+    let membership = membership(config, &directory.identity, &data);
     let entries = commands::entries(&etcd, world.clock.now_ms())?;
     let (later, backup) = (entries.len(), etcd.backup()?);
-    forget_log_and_store(disk.as_ref())?;
+    let filling = directory.fill(disk.as_ref())?;
     let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
     let restore = move || backup.restore(&to, &workers, bytes, 0);
     let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
@@ -53,8 +53,7 @@ pub async fn found(
     log.purge(FIRST).await?;
     log.flush().await?;
     let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
-    identity.membership = Membership::Begun { cluster, member, origin: Origin::Joined };
-    identity.save(disk.as_ref())?;
+    filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Joined })?;
     tracing::info!(
         "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
         began.elapsed().as_secs_f64()

@@ -30,15 +30,18 @@ use crate::node::storage::data_dir;
 use crate::node::storage::etcd::last_entry;
 use crate::proto::log::EtcdData;
 
+use super::directory::Directory;
 use super::identity::{Identity, Membership};
-use super::{invalid, restore};
+use super::invalid;
 
 pub use stopped::{EtcdMember, StoppedEtcd};
 
 /// Prepares the directory of a node that is about to start, if there is an etcd beside it.
 pub async fn take_over(config: &Config, world: &World) -> io::Result<()> {
     let Some(etcd) = &world.etcd else { return Ok(()) };
-    let stored = data_dir::load_identity(world.disk.as_ref())?.unwrap_or_default();
+    // The node explains what is wrong with its directory when it opens it.
+    let Ok(stored) = data_dir::load_identity(world.disk.as_ref()) else { return Ok(()) };
+    let stored = stored.unwrap_or_default();
     let place = config.data_dir.parent().unwrap_or(&config.data_dir).display().to_string();
     match (stored.cluster, stored.etcd) {
         (None, known) => begin(config, world, etcd, known, &place).await,
@@ -51,7 +54,7 @@ pub async fn take_over(config: &Config, world: &World) -> io::Result<()> {
 pub fn check_present(identity: &Identity, etcd: Option<&Arc<dyn Disk>>) -> io::Result<()> {
     match identity.etcd.is_some() && identity.membership == Membership::None && etcd.is_none() {
         true => Err(invalid(
-            "this node has begun to take over the data of an etcd around DATA_DIR, which is not there any more: put it back, or empty DATA_DIR to start without it",
+            "this node has begun to take over the data of an etcd around DATA_DIR, which is not there any more: put it back, or choose another DATA_DIR to start without it",
         )),
         false => Ok(()),
     }
@@ -65,17 +68,16 @@ async fn begin(
     place: &str,
 ) -> io::Result<()> {
     let disk = world.disk.as_ref();
-    let mut identity = Identity::read(disk, &config.name)?;
-    restore::check_complete(disk, &identity)?;
+    let mut directory = Directory::inspect(disk, &config.name, &world.workers).usable()?;
     let etcd = etcd.clone();
     let stopped = world.workers.run("etcd", move || StoppedEtcd::read(etcd.as_ref())).await??;
     let data = goes_on(known, stopped.data()?, place)?;
     tracing::info!("{place} has the data of {stopped}");
     let founds = data.founds || stopped.voters().eq([data.member]);
-    identity.etcd = Some(data);
+    directory.identity.etcd = Some(data);
     match founds {
-        true => found::found(config, world, identity, stopped).await,
-        false => identity.save(disk),
+        true => found::found(config, world, directory, stopped).await,
+        false => directory.identity.save(disk),
     }
 }
 
@@ -105,6 +107,6 @@ fn check_unchanged(etcd: &dyn Disk, taken: &EtcdData, place: &str) -> io::Result
 
 fn has_run_since(place: &str) -> io::Error {
     invalid(format!(
-        "etcd has run in {place} since this node took over its data. To continue with this node's data, move {place}/member away. To take over etcd's newer data, stop all nodes, and empty DATA_DIR on each"
+        "etcd has run in {place} since this node took over its data. To continue with this node's data, move {place}/member away. To take over etcd's newer data, stop all nodes, and move DATA_DIR aside on each: it has the writes since the takeover"
     ))
 }

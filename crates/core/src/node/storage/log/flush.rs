@@ -125,6 +125,7 @@ impl Flusher {
         let next = Blank::for_frames_of(self.active.mean_frame_bytes());
         self.active = segment::begin(&*self.disk, &self.spare, &beginning, self.segment_bytes, frame_bytes)?;
         let Active { number, ref file, bytes, .. } = self.active;
+        segment::mark_newest(&*self.disk, number)?;
         self.state.lock().segments.insert(number, Segment { file: file.clone(), bytes, top: None });
         self.spare_maker.send(MakeSpare(next));
         Ok(())

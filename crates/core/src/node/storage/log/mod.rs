@@ -35,6 +35,7 @@ mod flush;
 mod format;
 mod read;
 mod recover;
+pub mod salvage;
 mod segment;
 mod state;
 #[cfg(test)]
@@ -55,6 +56,8 @@ use crate::metrics::Metrics;
 use crate::types::{LogId, LogIndex, Term};
 use flush::{Flusher, MakeSpare, Wake};
 use read::Plan;
+pub use recover::FoundLog;
+pub use segment::is_own_file;
 use segment::{Blank, SpareSlot};
 use state::{Failure, LogState};
 
@@ -136,9 +139,20 @@ impl Log {
         options: LogOptions,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
+        Self::start(FoundLog::read(&*disk)?, disk, workers, options, metrics)
+    }
+
+    /// Continues a log that was read from this disk.
+    pub fn start(
+        found: FoundLog,
+        disk: Arc<dyn Disk>,
+        workers: &Workers,
+        options: LogOptions,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Self> {
         let LogOptions { segment_bytes, cache_bytes, reserve_bytes } = options;
         let spare = SpareSlot::default();
-        let found = recover::recover(&*disk, &spare, segment_bytes)?;
+        let found = found.recover(&*disk, &spare, segment_bytes)?;
         let spare_maker = start_spare_maker(&disk, workers, &spare, segment_bytes, reserve_bytes);
         spare_maker.send(MakeSpare(Blank::Zeroed));
         let written = found.contents.checkpoint();
@@ -246,6 +260,11 @@ impl Log {
             Some(EntryHead { id, kind: slot.kind, payload_bytes: slot.payload_bytes })
         });
         heads.collect()
+    }
+
+    /// The error that has ended the log, if there is one.
+    pub fn failure(&self) -> Option<io::Error> {
+        self.0.state.lock().failure.as_ref().map(Failure::to_error)
     }
 
     /// The time since the disk last finished a write, if it has one to do.

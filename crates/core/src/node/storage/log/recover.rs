@@ -1,4 +1,5 @@
-//! Reads the log from disk when the node starts.
+//! Reads the log from disk when the node starts. [`FoundLog::read`] changes nothing, so that the node can still
+//! refuse its directory. [`FoundLog::recover`] then makes the log ready for appends.
 //!
 //! Every frame was synced before the next one was written, and a segment gets its name only after
 //! its header and checkpoint are on disk. So a crash can leave one bad frame at most: the last one.
@@ -24,6 +25,7 @@ use super::segment::{self, Active, Beginning, DIRECTORY, Listing, Segment, Spare
 use super::state::{FramePlace, Frames};
 use crate::env::blocks::{BLOCK_BYTES, Blocks};
 use crate::env::{Disk, File};
+use crate::types::LogId;
 
 /// The bytes of a segment that are read at a time. A start must not need the memory of a whole segment:
 /// the container may have less.
@@ -37,27 +39,76 @@ pub(super) struct Recovered {
     pub active: Active,
 }
 
-pub(super) fn recover(disk: &dyn Disk, spare: &SpareSlot, segment_bytes: u64) -> io::Result<Recovered> {
-    let listing = Listing::read(disk)?;
-    *spare.lock() = segment::adopt_spare(disk, &listing, segment_bytes)?;
-    let Some((&last, older)) = listing.segments.split_last() else {
-        return begin(disk, spare, segment_bytes);
-    };
-    check_numbers(&listing.segments)?;
-    let mut reading = Reading::default();
-    for number in older {
-        reading.segment(disk, *number, false)?;
+/// A log that was read and checked, and whose files are as they were.
+#[derive(Default)]
+pub struct FoundLog {
+    reading: Reading,
+    /// The last segment. `None` if the directory has no log.
+    active: Option<Active>,
+}
+
+impl FoundLog {
+    /// Damage is an error.
+    pub fn read(disk: &dyn Disk) -> io::Result<Self> {
+        let Listing { segments, marks, .. } = Listing::read(disk)?;
+        let Some((&last, older)) = segments.split_last() else { return Ok(Self::default()) };
+        check_numbers(&segments)?;
+        if let Some(newest) = marks.into_iter().find(|mark| *mark > last) {
+            return Err(damaged(&segment_path(newest), 0, "it is missing, and was the newest segment"));
+        }
+
+        let mut reading = Reading::default();
+        for number in older {
+            reading.segment(disk, *number, false)?;
+        }
+        let active = reading.segment(disk, last, true)?;
+        if let Some((first, last)) = reading.contents.missing() {
+            let why = format!("entries {first} to {last}, which come before it, are gone");
+            return Err(damaged(&segment_path(segments[0]), 0, &why));
+        }
+        Ok(Self { reading, active: Some(active) })
     }
-    let active = reading.segment(disk, last, true)?;
-    if let Some((first, last)) = reading.contents.missing() {
-        let why = format!("entries {first} to {last}, which come before it, are gone");
-        return Err(damaged(&segment_path(listing.segments[0]), 0, &why));
+
+    /// Whether the log has neither a vote nor an entry, and never had one.
+    pub fn is_blank(&self) -> bool {
+        self.last_id().is_none() && self.reading.contents.vote().is_none()
     }
-    // If the process was killed between a write and its sync, the bytes may still be only in the
-    // kernel's memory. From here on they count as durable, so the segment is synced now.
-    active.file.sync()?;
-    disk.sync_dir(DIRECTORY)?;
-    Ok(Recovered { contents: reading.contents, frames: reading.frames, segments: reading.segments, active })
+
+    pub fn last_id(&self) -> Option<LogId> {
+        self.reading.contents.last_id()
+    }
+
+    pub fn last_purged(&self) -> Option<LogId> {
+        self.reading.contents.purged()
+    }
+
+    /// Cuts a torn end off, or makes the first segment if there is none.
+    pub(super) fn recover(
+        self,
+        disk: &dyn Disk,
+        spare: &SpareSlot,
+        segment_bytes: u64,
+    ) -> io::Result<Recovered> {
+        *spare.lock() = segment::adopt_spare(disk, &Listing::read(disk)?, segment_bytes)?;
+        let Some(active) = self.active else { return begin(disk, spare, segment_bytes) };
+        let Reading { contents, frames, segments, torn_bytes, .. } = self.reading;
+        if torn_bytes > 0 {
+            tracing::warn!(
+                file = segment_path(active.number),
+                offset = active.tail,
+                bytes = torn_bytes,
+                "removed an incomplete write from the end of the log: a crash interrupted it, and it was never acknowledged"
+            );
+            // Zeros replace the torn frame, so that no later start can mistake its remains for a frame.
+            active.file.write_at(active.tail, &vec![0; torn_bytes])?;
+        }
+
+        // If the process was killed between a write and its sync, the bytes may still be only in the
+        // kernel's memory. From here on they count as durable, so the segment is synced now.
+        active.file.sync()?;
+        disk.sync_dir(DIRECTORY)?;
+        Ok(Recovered { contents, frames, segments, active })
+    }
 }
 
 /// Makes the first segment of an empty directory.
@@ -85,11 +136,16 @@ fn check_numbers(numbers: &[u64]) -> io::Result<()> {
     Ok(())
 }
 
+/// Consecutive segments, as far as they were read.
 #[derive(Default)]
-struct Reading {
-    contents: Contents,
-    frames: Frames,
-    segments: BTreeMap<u64, Segment>,
+pub(super) struct Reading {
+    pub contents: Contents,
+    pub frames: Frames,
+    pub segments: BTreeMap<u64, Segment>,
+    /// Whether purged entries stay readable as long as a segment has them.
+    keeps_purged: bool,
+    /// The length of the torn frame after the last good one.
+    torn_bytes: usize,
     /// The CRC of the last frame that was read, or `None` before the first segment.
     previous_crc: Option<u32>,
     /// The buffer of one segment's [`Window`], reused for the next.
@@ -97,7 +153,12 @@ struct Reading {
 }
 
 impl Reading {
-    fn segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<Active> {
+    pub fn with_purged_entries() -> Self {
+        Self { keeps_purged: true, ..Self::default() }
+    }
+
+    /// After an error, the frames before the damage are still there.
+    pub fn segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<Active> {
         let path = segment_path(number);
         let file = disk.open(&path, false)?;
         let mut window = Window::new(file.clone(), std::mem::take(&mut self.buffer))?;
@@ -106,7 +167,7 @@ impl Reading {
         self.segments.insert(number, Segment { file: file.clone(), bytes, top: None });
         let frames_before = self.frames.end();
         let tail = self.frames(number, epoch, &mut window)?;
-        check_rest(&path, &mut window, epoch, tail, is_last)?;
+        self.torn_bytes = check_rest(&path, &mut window, epoch, tail, is_last)?;
         self.buffer = window.bytes;
         let mut begun = vec![0; tail % BLOCK_BYTES];
         file.read_at((tail - begun.len()) as u64, &mut begun)?;
@@ -146,6 +207,14 @@ impl Reading {
         format::read_records(frame.bytes, |record| match record {
             Record::Checkpoint(checkpoint) if is_start => {
                 self.contents = Contents::from_checkpoint(&checkpoint);
+                Ok(())
+            }
+            // A purge of entry 0, or of an entry that the log lacks, stands for data that came as a table.
+            Record::Purge(upto)
+                if self.keeps_purged
+                    && upto.index > 0
+                    && self.contents.slot(upto.index).is_some_and(|slot| slot.term == upto.term) =>
+            {
                 Ok(())
             }
             record => {
@@ -226,10 +295,11 @@ fn check_header(path: &str, number: u64, bytes: &[u8]) -> io::Result<u64> {
     }
 }
 
-/// Decides what follows the last good frame: zeros, a torn frame to cut off, or damage.
-fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last: bool) -> io::Result<()> {
+/// Decides what follows the last good frame: zeros, a torn frame, or damage. Returns the length of the torn
+/// frame.
+fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last: bool) -> io::Result<usize> {
     let file = window.file.clone();
-    let Some(end) = last_written(&*file, tail, window.length)? else { return Ok(()) };
+    let Some(end) = last_written(&*file, tail, window.length)? else { return Ok(0) };
     if !is_last {
         return Err(damaged(path, tail as u64, "a bad frame, and the log goes on in the next segment"));
     }
@@ -243,15 +313,7 @@ fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last:
     if is_cut_off {
         return Err(damaged(path, tail as u64, "the file ends inside a frame: it has been cut short"));
     }
-    tracing::warn!(
-        file = path,
-        offset = tail,
-        bytes = end + 1 - tail,
-        "removed an incomplete write from the end of the log: a crash interrupted it, and it was never acknowledged"
-    );
-    // Zeros replace the torn frame, so that no later start can mistake its remains for a frame.
-    file.write_at(tail as u64, &vec![0; end + 1 - tail])?;
-    file.sync()
+    Ok(end + 1 - tail)
 }
 
 /// The offset of the last byte from `tail` on that is not zero. Most segments end in megabytes of zeros. The
@@ -274,11 +336,7 @@ fn last_written(file: &dyn File, tail: usize, length: usize) -> io::Result<Optio
 pub(super) fn damaged(path: &str, offset: u64, why: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!(
-            "the log is damaged: DATA_DIR/{path} at byte {offset}: {why}. Acknowledged entries may be \
-             lost, so this node does not start; restore the directory from its own backup, or \
-             empty it, so that the node rejoins as a new member"
-        ),
+        format!("the log is damaged: DATA_DIR/{path} at byte {offset}: {why}"),
     )
 }
 

@@ -32,6 +32,10 @@ const SPARE_SUFFIX: &str = ".spare";
 /// A file of zeros that may be incomplete.
 const FILLING_SUFFIX: &str = ".filling";
 
+/// An empty file whose name has the number of the newest segment. Nothing else shows that the last segment is
+/// missing, because the segments before it look like a complete log.
+const NEWEST_SUFFIX: &str = ".newest";
+
 /// How many zeros are written and synced at a time. An append's sync may have to wait for this one,
 /// so the number is small enough for a few milliseconds.
 const FILL_CHUNK_BYTES: usize = 1 << 20;
@@ -155,6 +159,8 @@ pub(super) struct Listing {
     pub segments: Vec<u64>,
     pub spares: Vec<String>,
     pub leftovers: Vec<String>,
+    /// The log has reached these segments. Older versions do not update the mark, so there may be newer ones.
+    pub marks: Vec<u64>,
 }
 
 impl Listing {
@@ -167,11 +173,29 @@ impl Listing {
                 listing.spares.push(name);
             } else if name.ends_with(FILLING_SUFFIX) {
                 listing.leftovers.push(name);
+            } else if let Some(number) = name.strip_suffix(NEWEST_SUFFIX) {
+                listing.marks.extend(number.parse::<u64>());
             }
         }
         listing.segments.sort_unstable();
         Ok(listing)
     }
+}
+
+/// Whether the log has made a file with this name.
+pub fn is_own_file(name: &str) -> bool {
+    let suffixes = [SEGMENT_SUFFIX, SPARE_SUFFIX, FILLING_SUFFIX, NEWEST_SUFFIX];
+    let mut stems = suffixes.into_iter().filter_map(|suffix| name.strip_suffix(suffix));
+    stems.any(|stem| u64::from_str_radix(stem, 16).is_ok())
+}
+
+/// Records that the log has reached this segment, whose name must be durable. The mark needs no sync: without
+/// it, a start only knows less.
+pub(super) fn mark_newest(disk: &dyn Disk, number: u64) -> io::Result<()> {
+    let mark = |number: u64| path(&format!("{number:08}{NEWEST_SUFFIX}"));
+    let older = Listing::read(disk)?.marks;
+    disk.open(&mark(number), true)?;
+    older.into_iter().filter(|older| *older != number).try_for_each(|older| disk.remove(&mark(older)))
 }
 
 fn segment_number(digits: &str, name: &str) -> io::Result<u64> {
@@ -258,6 +282,8 @@ pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve:
     let made = fill(disk, bytes, blank).and_then(|spare| disk.sync_dir(DIRECTORY).map(|()| spare));
     match made {
         Ok(spare) => *slot.lock() = Some(spare),
+        // This worker has outlived its log, and the next log has removed the unfinished file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(%error, "cannot prepare the next log segment; continuing without it"),
     }
 }

@@ -117,7 +117,7 @@ pub(super) struct LogState {
     /// While the worker has work: the time of its last finished batch, or of its waking.
     busy_since: Option<Instant>,
     recycled: Vec<u8>,
-    failure: Option<Failure>,
+    pub failure: Option<Failure>,
 }
 
 impl LogState {

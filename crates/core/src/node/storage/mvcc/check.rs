@@ -1,4 +1,4 @@
-//! Compares the checksums of all pages before the table is used.
+//! Compares the checksums of all pages before the table is used, and changes nothing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use redb::{DatabaseError, StorageError};
+use redb::{DatabaseError, ReadableDatabase, StorageError};
 
-use super::table::{STATE_FILE, builder, invalid};
+use super::table::{Meta, STATE_FILE, builder, invalid, read_meta, redb_error};
 use crate::env::File;
+use crate::env::scratch::Scratch;
 
 /// The size of redb's page cache during the check, in bytes. Each page is needed only once, so the
 /// cache is small enough to fit into the processor's own cache.
@@ -22,13 +23,25 @@ const WINDOW_BYTES: u64 = 64 * 1024;
 /// windows.
 const WINDOWS: usize = 32;
 
+/// Checks the table, and returns the record that describes it.
+pub(super) fn read(file: &Arc<dyn File>) -> io::Result<Meta> {
+    // redb would make a new database of an empty file. A table gets its name only when it is complete.
+    if file.len()? == 0 {
+        return Err(damaged("it is empty"));
+    }
+    whole(Arc::new(Scratch::over(file.clone())?))?;
+    let scratch = Windowed::new(Arc::new(Scratch::over(file.clone())?));
+    let db = builder(CACHE_BYTES).create_with_backend(scratch).map_err(redb_error)?;
+    read_meta(&db.begin_read().map_err(redb_error)?)
+}
+
 /// Reads the whole table and compares the checksum of every page. Without this check redb would
 /// open a table with a flipped bit, and the node would serve the wrong value.
 ///
 /// redb's own repair reads everything twice. The second time, it finds out which pages are in use.
 /// Each of our commits already records that ([`super::table::Table::write`]), so the repair is
 /// stopped after the first time.
-pub(super) fn whole(file: Arc<dyn File>) -> io::Result<()> {
+fn whole(file: Arc<dyn File>) -> io::Result<()> {
     let sound = Arc::new(AtomicBool::new(false));
     let mut builder = builder(CACHE_BYTES);
     builder.set_check_integrity_on_open(true);
@@ -42,21 +55,22 @@ pub(super) fn whole(file: Arc<dyn File>) -> io::Result<()> {
         }
     });
     match builder.create_with_backend(Windowed::new(file)) {
-        // The file is empty, so there are no checksums to compare.
         Ok(_) => Ok(()),
         Err(DatabaseError::RepairAborted) if sound.load(Ordering::Relaxed) => Ok(()),
         // redb could go back to the previous commit, but the log may no longer have the entries
         // since then.
         Err(DatabaseError::RepairAborted) => Err(damaged("a checksum does not match")),
-        Err(DatabaseError::Storage(StorageError::Io(error))) => Err(error),
+        Err(DatabaseError::Storage(StorageError::Io(error))) => match error.kind() {
+            io::ErrorKind::UnexpectedEof => Err(damaged("it has been cut short")),
+            io::ErrorKind::InvalidData => Err(damaged(&error.to_string())),
+            _ => Err(error),
+        },
         Err(error) => Err(damaged(&error.to_string())),
     }
 }
 
 fn damaged(why: &str) -> io::Error {
-    invalid(format!(
-        "{STATE_FILE} is damaged: {why}. Empty this node's data directory and start it again: it rejoins and receives the data from the other nodes"
-    ))
+    invalid(format!("DATA_DIR/{STATE_FILE} is damaged: {why}"))
 }
 
 /// The file, as redb reads it for the check: page by page, nearly in the order of the file.

@@ -53,6 +53,7 @@ mod check;
 mod checkpoint;
 mod damage;
 mod follow;
+mod found;
 mod frame;
 mod hash;
 mod idempotency;
@@ -95,6 +96,7 @@ use tokio::time::Instant;
 pub use alarms::{RaisedAlarm, grows};
 pub use backup::{BACKUP_VERSION, Backup, BackupFile, BackupSource, HashCheck, Restored};
 pub use follow::HistoryReader;
+pub use found::FoundTable;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use range::{Pace, RangeRead};
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
@@ -149,11 +151,21 @@ impl Store {
         recent_bytes: u64,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
+        Self::start(FoundTable::read(&*disk, workers)?, disk, workers, recent_bytes, metrics)
+    }
+
+    /// Like [`Store::open`], for a table that was already read from this disk.
+    pub fn start(
+        found: Option<FoundTable>,
+        disk: Arc<dyn Disk>,
+        workers: &Workers,
+        recent_bytes: u64,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Self> {
         disk.remove(snapshot::INCOMING_FILE)?;
         disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
-        let (checkpoint, table) =
-            workers.both("checkpoint", || checkpoint::read(&*disk), || Table::open(&disk, recent_bytes))?;
-        let table = table?;
+        let checkpoint = found.map_or(Ok(None), |found| found.checkpoint);
+        let table = Table::open(&disk, recent_bytes)?;
         let state = StoreState::open(Arc::new(table.view()?), checkpoint, workers)?;
         let shared = Arc::new(SharedStore::new(state, disk, metrics));
         if shared.state.read().view.meta.needs_sweep() {
@@ -243,6 +255,11 @@ impl Store {
             )
             | None => 0,
         };
+    }
+
+    /// The error that has ended the store, if there is one.
+    pub fn failure(&self) -> Option<io::Error> {
+        self.inner.shared.check().err()
     }
 
     pub fn applied(&self) -> AppliedState {

@@ -16,7 +16,6 @@ use redb::{CursorMut, Database, Durability, OwnedRange, ReadOnlyTable, ReadableD
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
 use super::alarms::{Alarms, StoredAlarm};
-use super::check;
 use super::idempotency::AnswerHead;
 use super::part::Part;
 use super::recent::RecentRows;
@@ -185,6 +184,9 @@ pub(super) struct Meta {
     /// In a snapshot, the times of the revisions. A table has them in `times`.
     #[prost(sint64, repeated, tag = "20")]
     pub packed_times: Vec<i64>,
+    /// Whether this state came as a snapshot, and no entry was applied since. Only then may the log lack it.
+    #[prost(bool, tag = "21")]
+    pub is_received: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -268,9 +270,10 @@ impl Meta {
         let meta = Self::decode(bytes).map_err(invalid)?;
         if ![FORMAT, FORMAT_WITHOUT_LEASES].contains(&meta.format) {
             let found = meta.format;
-            return Err(invalid(format!(
+            let why = format!(
                 "the state has format {found}, this version reads {FORMAT}: use the version that wrote it"
-            )));
+            );
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }
         Ok(meta)
     }
@@ -338,9 +341,7 @@ impl Table {
     pub fn open(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
         disk.remove(NEW_STATE_FILE)?;
         if disk.list("")?.iter().any(|name| name == STATE_FILE) {
-            let file = disk.open(STATE_FILE, false)?;
-            check::whole(file.clone())?;
-            let table = Self::on(disk, file, recent_bytes)?;
+            let table = Self::on(disk, disk.open(STATE_FILE, false)?, recent_bytes)?;
             table.upgrade()?;
             return Ok(table);
         }
@@ -483,7 +484,7 @@ impl Table {
     }
 }
 
-fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
+pub(super) fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
     let record = txn.open_table(META).map_err(redb_error)?;
     let meta = record.get(META_KEY).map_err(redb_error)?;
     Meta::read(meta.ok_or_else(|| invalid("state.redb lacks its meta record"))?.value())

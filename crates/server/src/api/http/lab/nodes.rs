@@ -28,7 +28,7 @@ struct Wanted {
 
 /// Passes a request on to the `bellwether up` that runs this node.
 pub async fn ask(session: &Session, parts: &Parts, action: NodeAction, node: &str) -> Result<Done, ApiError> {
-    let request = Request { action, node: node.to_owned() };
+    let request = Request::new(action, node.to_owned());
     let answer = lab(session, parts)?.ask_supervisor(&request).await;
     let answer = answer
         .ok_or_else(|| ApiError::not_found().with_hint("start the cluster with `bellwether up --lab`"))?;

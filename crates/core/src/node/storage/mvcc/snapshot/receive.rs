@@ -90,6 +90,7 @@ impl ReceivedSnapshot {
             leases.into_iter().try_for_each(|(id, lease)| writer.put_lease(id, Some(lease)))?;
             answers.iter().try_for_each(|(number, stored)| writer.put_answer(*number, stored))?;
             times.into_iter().try_for_each(|moment| writer.put_moment(moment.revision, Some(moment)))?;
+            meta.is_received = true;
             Ok((meta.in_new_table(), ()))
         })
     }

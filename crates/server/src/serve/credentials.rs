@@ -1,0 +1,92 @@
+//! The files with which a node proves who it is: the cluster's secret, certificates, and keys for tokens.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+
+use crate::config::{AuthToken, Certificates, Config};
+use crate::env::{Jwt, Secret, Security, Tls, random, tls};
+
+/// An attacker could guess a shorter secret.
+const MIN_SECRET_BYTES: usize = 16;
+
+/// Reads the files, and creates those that a node makes by itself.
+pub fn load(config: &Config) -> anyhow::Result<Security> {
+    let secret = config.cluster_secret_file.as_deref().map(secret_in).transpose()?;
+    make_certificate(config)?;
+    let tls = Tls::load(&config.tls).map_err(anyhow::Error::msg)?;
+    Ok(Security { secret, tls, tokens: tokens(config)? })
+}
+
+/// Fails if a start could not use the files. Creates none of them.
+pub fn check_files(config: &Config) -> anyhow::Result<()> {
+    if let Some(file) = &config.cluster_secret_file {
+        let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        if !matches!(file.try_exists(), Ok(false)) {
+            secret_in(file)?;
+        } else if !dir.is_dir() && !config.data_dir.starts_with(dir) {
+            anyhow::bail!("cannot create CLUSTER_SECRET_FILE {}: its directory is missing", file.display());
+        }
+    }
+    if !config.tls.is_auto {
+        Tls::load(&config.tls).map_err(anyhow::Error::msg)?;
+    }
+    tokens(config).map(drop)
+}
+
+fn tokens(config: &Config) -> anyhow::Result<Option<Jwt>> {
+    match &config.auth_token {
+        AuthToken::Simple => Ok(None),
+        AuthToken::Jwt(config) => Jwt::load(config).map(Some).map_err(anyhow::Error::msg),
+    }
+}
+
+/// Reads the cluster's secret. If the file is missing, the node creates it, so users do not have to. If
+/// several nodes share the directory, only one of them creates the file.
+fn secret_in(file: &Path) -> anyhow::Result<Secret> {
+    let failed = |error: io::Error| {
+        anyhow::anyhow!("cannot read or create CLUSTER_SECRET_FILE {}: {error}", file.display())
+    };
+    if let Err(error) = fs::metadata(file) {
+        if error.kind() != io::ErrorKind::NotFound {
+            return Err(failed(error));
+        }
+        // The file is complete before it gets its name, and never replaces a file of another node.
+        let new = file.with_extension(format!("{:x}.new", u64::from_ne_bytes(random::bytes())));
+        let options = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
+        let written =
+            options.and_then(|mut new| writeln!(new, "{}", BASE64_STANDARD.encode(random::bytes::<32>())));
+        let linked = written.and_then(|()| fs::hard_link(&new, file));
+        let _ = fs::remove_file(&new);
+        linked.or_else(|error| if file.exists() { Ok(()) } else { Err(failed(error)) })?;
+    }
+    let secret = fs::read(file).map_err(failed)?;
+    let secret = secret.trim_ascii();
+    anyhow::ensure!(
+        secret.len() >= MIN_SECRET_BYTES,
+        "CLUSTER_SECRET_FILE {}: a secret of {} bytes is too short; use at least {MIN_SECRET_BYTES} bytes, or delete the file, so that the node creates a new one",
+        file.display(),
+        secret.len()
+    );
+    Ok(Secret::of(secret))
+}
+
+/// Creates the certificate of `AUTO_TLS` if it is missing or expires soon.
+fn make_certificate(config: &Config) -> anyhow::Result<()> {
+    let Some(Certificates { cert, key, .. }) = config.tls.clients.as_ref().filter(|_| config.tls.is_auto)
+    else {
+        return Ok(());
+    };
+    if tls::is_still_valid(cert) {
+        return Ok(());
+    }
+    let hosts = ["localhost", "127.0.0.1", "::1", config.name.as_str(), config.listen.as_str()];
+    let issued = tls::issue::self_signed(config.name.as_str(), &hosts.map(str::to_owned))?;
+    issued.store(cert, key)?;
+    tracing::info!("Created a self-signed certificate: {}", cert.display());
+    Ok(())
+}
