@@ -18,6 +18,7 @@ pub fn describe(dir: &Path) -> Result<(), Failure> {
         let kind = if *is_learner { "learner" } else { "voter" };
         output::line(format_args!("{kind} {id:x} {name:?} {}", peer_urls.join(",")))?;
     }
+    etcd.left_behind().into_iter().for_each(output::note);
     let voters = etcd.voters().count();
     output::line(format_args!(
         "A node with the data directory {} takes this over once {} of {voters} voters have started as nodes",

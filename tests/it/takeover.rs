@@ -1,15 +1,16 @@
 //! Nodes that take over the data of a stopped etcd.
 //!
 //! `takeover/` has the data of real etcds, each with questions about it, and the replies of that etcd.
-//! `takeover/make` creates both.
+//! `takeover/make` creates both, and `takeover/make-pasts` those of clusters with a past.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::backups::state_of;
+use crate::directories::{SOME_PAIRS, bellwether, choose, refusal, told};
 use crate::released::data::{Question, wrong_replies};
-use crate::support::{Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Files, PATIENCE, Request, eventually, free_ports};
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/takeover").join(file)
@@ -38,7 +39,11 @@ async fn start(cluster: &Cluster, i: usize) {
 
 /// Waits until the nodes have the data and give the same replies as etcd.
 async fn answers_like_etcd(cluster: &Cluster, name: &str) {
-    let questions = std::fs::read(path(&format!("{name}.expected.json"))).expect("questions");
+    answers_like(cluster, &path(&format!("{name}.expected.json"))).await;
+}
+
+async fn answers_like(cluster: &Cluster, questions: &Path) {
+    let questions = std::fs::read(questions).expect("questions");
     let questions: Vec<Question> = serde_json::from_slice(&questions).expect("questions");
     eventually(PATIENCE, || async {
         let wrong = wrong_replies(cluster, &questions).await;
@@ -66,6 +71,7 @@ async fn data_of_each_version_is_complete_and_stays_as_it_was() {
         start(&cluster, 0).await;
         answers_like_etcd(&cluster, name).await;
         assert_eq!(state_of(&member), before, "{name}");
+        assert!(!cluster.told(0, "warn: cannot"), "{name}");
     }
 }
 
@@ -144,4 +150,142 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     cluster.ask(leader, as_root(Request::put("/key/new", "1"))).await.expect(200);
     cluster.ask(leader, as_root(Request::post("/v3/auth/disable", "{}"))).await.expect(200);
     cluster.wait_equal_hashes().await;
+}
+
+/// Unpacks the directories of `make-pasts` for a version of etcd.
+fn pasts(version: &str) -> tempfile::TempDir {
+    let (dir, archive) =
+        (tempfile::tempdir().expect("a directory"), path(&format!("pasts-{version}.tar.gz")));
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
+    assert!(unpacked.expect("tar runs").success());
+    dir
+}
+
+async fn pasts_are_taken_over(version: &str) {
+    let pasts = pasts(version);
+    for (past, members) in [("restored", 3), ("replaced", 3), ("behind", 3), ("forced", 1)] {
+        let (cluster, from) = (Cluster::new(members, &[]), pasts.path().join(past));
+        (0..members).for_each(|i| Files::read(&from.join(cluster.name(i))).write(&cluster.data_dir(i)));
+        let described =
+            told(&bellwether(&["snapshot", "status", &cluster.data_dir(0).display().to_string()]));
+        assert!(described.contains(&format!("of {members} voters")), "{version} {past}: {described}");
+
+        // The member that lacks the last writes is the first to start, and must not go on alone.
+        start(&cluster, 0).await;
+        assert_eq!(cluster.told(0, "Took over"), members == 1, "{version} {past}");
+        for i in 1..members {
+            start(&cluster, i).await;
+        }
+        answers_like(&cluster, &from.join("expected.json")).await;
+
+        let has_v2_keys = past == "replaced" && version != "3.7";
+        let warning = r#"keys of its v2 API, such as "/old""#;
+        assert_eq!(
+            (described.contains(warning), cluster.told(0, warning)),
+            (has_v2_keys, has_v2_keys),
+            "{past}"
+        );
+        assert!((0..members).all(|i| !cluster.told(i, "cannot prepare")), "{version} {past}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_of_etcd_3_4_with_a_past_lose_no_write() {
+    pasts_are_taken_over("3.4").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_of_etcd_3_5_with_a_past_lose_no_write() {
+    pasts_are_taken_over("3.5").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_of_etcd_3_7_with_a_past_lose_no_write() {
+    pasts_are_taken_over("3.7").await;
+}
+
+async fn matrix(version: &str, pairs: usize) {
+    let (pasts, cluster) = (pasts(version), Cluster::new(1, &[("LOG_SEGMENT_BYTES", "65536")]));
+    let older = Files::read(&pasts.path().join("older/node-1"));
+    for end in ["stopped", "killed"] {
+        let files = Files::read(&pasts.path().join(end).join("node-1"));
+        let (mut served, mut refused) = (0, 0);
+        for mishaps in choose(files.mishaps(&older, "member/wal/"), pairs) {
+            let (case, left) = (format!("{version} {end}, {mishaps:?}"), files.after(&mishaps, &older));
+            match refusal(&cluster, &settings(&cluster, 0), &left, &case).await {
+                Some(why) => {
+                    assert!(why.contains("member/snap") || why.contains("member/wal"), "{case}: {why}");
+                    refused += 1;
+                }
+                None => {
+                    println!("{case}");
+                    answers_like(&cluster, &pasts.path().join(end).join("expected.json")).await;
+                    cluster.kill9(0);
+                    let now = Files::read(&cluster.data_dir(0));
+                    assert!(left.changes(&now).iter().all(|path| path.starts_with("bellwether/")), "{case}");
+                    served += 1;
+                }
+            }
+        }
+        assert!(served > 0 && refused > 5, "{version} {end}: {served} served, {refused} refused");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incomplete_directory_of_etcd_gives_all_data_or_is_refused() {
+    for version in ["3.4", "3.5", "3.7"] {
+        matrix(version, SOME_PAIRS / 4).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/run long"]
+async fn with_any_two_mishaps_a_directory_of_etcd_gives_all_data_or_is_refused() {
+    for version in ["3.4", "3.5", "3.7"] {
+        matrix(version, usize::MAX).await;
+    }
+}
+
+/// `--dry-run` and `--version` beside flags, variables and a file, on a directory that a start would take over.
+#[test]
+fn a_dry_run_and_the_version_take_nothing_over() {
+    let pasts = pasts("3.7");
+    let (dir, file, ports) =
+        (pasts.path().join("forced/node-1"), pasts.path().join("etcd.yaml"), free_ports(2));
+    let (client, peer) = (format!("http://127.0.0.1:{}", ports[0]), format!("http://127.0.0.1:{}", ports[1]));
+    let settings = [
+        ("data-dir", dir.display().to_string()),
+        ("listen-client-urls", client.clone()),
+        ("advertise-client-urls", client),
+        ("listen-peer-urls", peer),
+    ];
+    let yaml: String = settings.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
+    std::fs::write(&file, yaml + "dry-run: false\n").expect("written");
+    let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
+    let of_file = [("config-file", file.display().to_string())];
+
+    let before = state_of(pasts.path());
+    for (given, as_flags) in [(&settings[..], true), (&settings, false), (&of_file, true), (&of_file, false)]
+    {
+        for (flags, variables, code, says) in [
+            (&["--dry-run"][..], None, 0, "takes this over"),
+            (&[], Some(("ETCD_DRY_RUN", "1")), 0, "takes this over"),
+            (&["--version"], None, 0, "etcd Version"),
+            (&["--dry-run="], None, 2, "neither true nor false"),
+            (&["--no-such-flag", "--dry-run"], None, 2, "no such flag"),
+        ] {
+            let mut command = Command::new("timeout");
+            command.arg(PATIENCE.as_secs().to_string()).args([env!("CARGO_BIN_EXE_bellwether"), "etcd"]);
+            match as_flags {
+                true => command.args(given.iter().map(|(name, value)| format!("--{name}={value}"))),
+                false => command.envs(given.iter().map(|(name, value)| (variable(name), value))),
+            };
+            let output = command.args(flags).envs(variables).output().expect("it runs");
+            assert!(
+                output.status.code() == Some(code) && told(&output).contains(says),
+                "{command:?}: {output:?}"
+            );
+            assert_eq!(state_of(pasts.path()), before, "{command:?}");
+        }
+    }
 }

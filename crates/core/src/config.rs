@@ -25,7 +25,7 @@ pub use settings::{LogSettings, Settings};
 pub use sources::{Source, WrittenSettings};
 pub use tls::{Certificates, TlsConfig, TlsSettings, TlsVersion};
 pub use tokens::{AuthToken, JwtConfig};
-pub use validate::{Problems, parse_node_url};
+pub use validate::{Problems, nearest_allowed, parse_node_url};
 
 /// The format in which the server writes its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

@@ -4,18 +4,24 @@
 //! `LISTEN_CLIENT_URLS` for clients. For example, `--initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380`
 //! on the node `a` becomes `PEERS=http://10.0.0.2:2380`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::go;
 use super::table::Effect;
 use super::written::Written;
-use crate::config::{ListenAddress, ListenUrl, WrittenSettings};
+use crate::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
+use crate::env::etcd_around;
+use crate::node::has_node;
 
 /// The directory in etcd's data directory that belongs to Bellwether. The files of etcd stay as they are.
 const DATA_DIR: &str = "bellwether";
 /// The quota of etcd without a flag: 2 GiB.
 const DEFAULT_QUOTA_BYTES: &str = "2147483648";
 const EXISTING: &str = "existing";
+/// etcd's default for `--initial-cluster`, which many files repeat. It stands for this member alone.
+const ALONE: &str = "default=http://localhost:2380";
+/// etcd 3.7 does not know these flags any more, and only warns of their variables.
+const DROPPED: [&str; 2] = ["discovery", "proxy"];
 
 /// Adds the settings for these flags. Returns a line about each flag that has no effect, for the log.
 pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<String> {
@@ -26,6 +32,12 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
     if !written.unknown.is_empty() {
         remarks.push(format!("etcd has no such flags: {}", written.unknown.join(", ")));
     }
+    let own_dir = etcd_dir(written).join(DATA_DIR);
+    let is_new = !has_node(&own_dir) && etcd_around(&own_dir).is_ok_and(|etcd| etcd.is_none());
+    if is_new {
+        check_new(written, settings);
+    }
+
     let peer_urls = [peer_url(written), written.text("listen-peer-urls")];
     let members_use_tls = peer_urls.iter().any(|url| url.starts_with("https"));
     for (flag, given) in written.all() {
@@ -35,11 +47,30 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
                 let remark = || format!("{form} has no effect: the URL for members begins with http://");
                 remarks.extend((value != flag.default).then(remark));
             }
-            Effect::Sets(setting, convert) => match convert(value) {
-                Ok(value) => settings.set(setting, value, form),
-                Err(why) => settings.refuse(form, why),
-            },
-            Effect::Ignored(_) | Effect::Refused(_) if value == flag.default => {}
+            // For etcd, this means its default.
+            Effect::Sets(..) if flag.name == "snapshot-count" && value == "0" => {}
+            Effect::Sets(setting, convert) => {
+                match convert(value) {
+                    Ok(value) => {
+                        // etcd starts with any number.
+                        let nearest = nearest_allowed(setting, &value);
+                        remarks.extend(nearest.map(|nearest| {
+                            format!("{form} is beyond the limit of Bellwether: using {nearest}")
+                        }));
+                        settings.set(setting, nearest.map_or(value, |nearest| nearest.to_string()), form);
+                    }
+                    Err(why) => settings.refuse(form, why),
+                }
+            }
+            Effect::Ignored(_) | Effect::Refused(_) | Effect::RefusedWhenNew(_) if value == flag.default => {}
+            Effect::RefusedWhenNew(why) => {
+                let is_leftover =
+                    DROPPED.contains(&flag.name) && !form.starts_with("--") && !members(written).is_empty();
+                match is_new && !is_leftover {
+                    true => settings.refuse(form, why),
+                    false => remarks.push(format!("{form} has no effect: the members are known")),
+                }
+            }
             Effect::Ignored(why) => remarks.push(format!("{form} has no effect: {why}")),
             Effect::Refused(why) => settings.refuse(form, why),
             Effect::Works(_) => {}
@@ -60,7 +91,8 @@ fn first(urls: &str) -> &str {
 /// The members of `--initial-cluster`, each with one URL.
 fn members(written: &Written) -> Vec<(&str, &str)> {
     let mut members: Vec<(&str, &str)> = Vec::new();
-    let pairs = written.text("initial-cluster").split(',').filter_map(|pair| pair.trim().split_once('='));
+    let list = Some(written.text("initial-cluster")).filter(|list| *list != ALONE).unwrap_or_default();
+    let pairs = list.split(',').filter_map(|pair| pair.trim().split_once('='));
     for (name, url) in pairs {
         if members.iter().all(|(known, _)| *known != name) {
             members.push((name, url));
@@ -78,13 +110,40 @@ fn peer_url(written: &Written) -> &str {
     }
 }
 
+fn etcd_dir(written: &Written) -> PathBuf {
+    match written.text("data-dir") {
+        "" => format!("{}.etcd", written.text("name")).into(),
+        dir => dir.into(),
+    }
+}
+
+/// Refuses flags with which a node without data would hide other data, or found the wrong cluster.
+fn check_new(written: &Written, settings: &mut WrittenSettings) {
+    let (name, members, dir) = (written.text("name"), members(written), etcd_dir(written));
+    if !members.is_empty() && members.iter().all(|(member, _)| *member != name) {
+        let why = format!("it has no member {name:?}: add this member, or correct {}", written.form("name"));
+        settings.refuse(&written.form("initial-cluster"), why);
+    }
+    if has_node(&dir) {
+        let dir = dir.display();
+        let why = format!(
+            "{dir} has the data of `bellwether serve`: start that command, or move the files to {dir}/{DATA_DIR}"
+        );
+        settings.refuse(&written.form("data-dir"), why);
+    }
+    if let Some(given) = written.get("wal-dir") {
+        let mut files = Path::new(&given.value).read_dir().into_iter().flatten().flatten();
+        if files.any(|file| file.path().extension().is_some_and(|end| end == "wal")) {
+            let why =
+                format!("it has a log of etcd, but {} has no table: put etcd's files back", dir.display());
+            settings.refuse(&given.form, why);
+        }
+    }
+}
+
 fn set_files(written: &Written, settings: &mut WrittenSettings) {
     settings.set("node-id", written.text("name"), &written.form("name"));
-    let dir = match written.text("data-dir") {
-        "" => format!("{}.etcd", written.text("name")),
-        dir => dir.to_owned(),
-    };
-    settings.set("data-dir", Path::new(&dir).join(DATA_DIR), &written.form("data-dir"));
+    settings.set("data-dir", etcd_dir(written).join(DATA_DIR), &written.form("data-dir"));
     let auto = ["auto-tls", "peer-auto-tls"].into_iter().find(|name| written.is_on(name));
     if let Some(name) = auto.filter(|_| written.get("cert-file").is_none()) {
         settings.set("auto-tls", "true", &written.form(name));
@@ -271,6 +330,32 @@ mod tests {
     }
 
     #[test]
+    fn where_etcd_warns_and_starts_so_does_a_node() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir_all(dir.path().join("member/wal")).expect("created");
+        let with_data = format!("--data-dir={}", dir.path().display());
+        for (flag, name, value) in [
+            ("--name=a", "ETCD_ENABLE_V2", "true"),
+            ("--name=a", "ETCD_DEBUG", "yes"),
+            ("--name=a", "ETCD_MAX_REQUEST_BYTES", "33554432"),
+            ("--name=a", "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", "1ms"),
+            ("--initial-cluster=default=http://a:1", "ETCD_DISCOVERY", "https://discovery.example.org/1"),
+            (&with_data, "ETCD_DISCOVERY_SRV", "example.org"),
+            (&with_data, "ETCD_PROXY", "on"),
+        ] {
+            let written =
+                Written::read(&[flag.to_owned()], [(name.to_owned(), value.to_owned())].into_iter());
+            let mut settings = WrittenSettings::default();
+            let remarks = translate(&written, &mut settings);
+            assert!(remarks.len() == 1 && remarks[0].starts_with(name), "{name}: {remarks:?}");
+            settings.resolve().unwrap_or_else(|problems| panic!("{name}: {problems}"));
+        }
+        assert_eq!(config("--max-request-bytes=33554432").max_request_bytes, 10 << 20);
+        assert!(config(&format!("--name=a --initial-cluster={ALONE}")).peers.is_empty());
+        config(&format!("--name=c --initial-cluster=a=http://a:1 {with_data}"));
+    }
+
+    #[test]
     fn all_problems_have_the_names_of_etcd_s_flags() {
         for (flags, says) in [
             ("--force-new-cluster", "--force-new-cluster: `bellwether recover`"),
@@ -281,6 +366,10 @@ mod tests {
             ("--initial-cluster-state=old", "--initial-cluster-state: \"old\" is not one of"),
             ("--log-level=loud", "--log-level: \"loud\" is not one of"),
             ("--auto-compaction-retention=soon", "--auto-compaction-retention: \"soon\" is not"),
+            (
+                "--name=c --initial-cluster=a=http://a:1,b=http://b:1",
+                "--initial-cluster: it has no member \"c\"",
+            ),
             ("--no-such-flag", "--no-such-flag: etcd 3.7 has no such flag"),
         ] {
             let problem = resolve(flags).0.expect_err(flags);

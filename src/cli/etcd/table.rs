@@ -24,6 +24,8 @@ pub enum Effect {
     Ignored(&'static str),
     /// Ends the start, for this reason.
     Refused(&'static str),
+    /// Ends the start of a node without data, for this reason. etcd, too, ignores the flag once it has data.
+    RefusedWhenNew(&'static str),
 }
 
 #[derive(Clone, Copy)]
@@ -90,7 +92,11 @@ static WORKS: &[(&str, &str, &str)] = &[
     ("listen-client-urls", "http://localhost:2379", "sets `LISTEN_CLIENT_URLS`"),
     ("listen-client-http-urls", "", "adds to `LISTEN_CLIENT_URLS`. All of them serve HTTP and gRPC"),
     ("initial-advertise-peer-urls", "http://localhost:2380", "the first URL sets `ADVERTISE_URL`"),
-    ("initial-cluster", "", "sets `PEERS` to the first URL of each other member"),
+    (
+        "initial-cluster",
+        "",
+        "sets `PEERS` to the first URL of each other member. A node without data must be in it",
+    ),
     (
         "initial-cluster-state",
         "new",
@@ -109,7 +115,11 @@ static WORKS: &[(&str, &str, &str)] = &[
     ),
     ("auto-tls", "false", "sets `AUTO_TLS`, unless there is a certificate"),
     ("peer-auto-tls", "false", "sets `AUTO_TLS`, unless there is a certificate"),
-    ("config-file", "", "reads a YAML file, which replaces all flags and variables"),
+    (
+        "config-file",
+        "",
+        "reads a YAML file, which replaces all flags and variables except `--version` and `--dry-run`",
+    ),
     ("version", "false", "prints the versions"),
     ("dry-run", "false", "says what a start would do, and starts nothing. etcd has no such flag"),
 ];
@@ -147,6 +157,7 @@ static IGNORED: &[Group] = &[
             ("v2-deprecation", "write-only"),
         ],
     ),
+    ("there is no v2 API", &[("enable-v2", "false")]),
     ("there are no downgrades", &[("downgrade-check-time", "5s")]),
     ("a write is on disk before it is acknowledged", &[("unsafe-no-fsync", "false")]),
     (
@@ -261,11 +272,15 @@ static IGNORED: &[Group] = &[
     ),
 ];
 
-static REFUSED: &[Group] = &[
+static REFUSED_WHEN_NEW: &[Group] = &[
     (
         "the node would found a cluster of its own. Name the members in `--initial-cluster`",
         &[("discovery", ""), ("discovery-token", ""), ("discovery-endpoints", ""), ("discovery-srv", "")],
     ),
+    ("there is no proxy. Clients can connect to any node", &[("proxy", "off")]),
+];
+
+static REFUSED: &[Group] = &[
     (
         "`bellwether recover` makes a cluster from what is left of another one",
         &[("force-new-cluster", "false")],
@@ -275,8 +290,6 @@ static REFUSED: &[Group] = &[
         &[("client-cert-allowed-hostname", "")],
     ),
     ("web pages under any host name could read keys. Turn authentication on", &[("host-whitelist", "*")]),
-    ("there is no v2 API", &[("enable-v2", "false")]),
-    ("there is no proxy. Clients can connect to any node", &[("proxy", "off")]),
 ];
 
 /// All flags, in the order of the tables.
@@ -287,7 +300,8 @@ pub fn all() -> impl Iterator<Item = Flag> {
         effect: Effect::Sets(setting, *convert),
     });
     let works = WORKS.iter().map(|(name, default, text)| Flag { name, default, effect: Effect::Works(text) });
-    sets.chain(works).chain(grouped(IGNORED, Effect::Ignored)).chain(grouped(REFUSED, Effect::Refused))
+    let refused = grouped(REFUSED_WHEN_NEW, Effect::RefusedWhenNew).chain(grouped(REFUSED, Effect::Refused));
+    sets.chain(works).chain(grouped(IGNORED, Effect::Ignored)).chain(refused)
 }
 
 fn grouped(groups: &'static [Group], effect: fn(&'static str) -> Effect) -> impl Iterator<Item = Flag> {
@@ -311,6 +325,7 @@ fn about(effect: Effect) -> String {
         Effect::Works(text) => text.to_owned(),
         Effect::Ignored(why) => format!("no effect: {why}"),
         Effect::Refused(why) => format!("refused: {why}"),
+        Effect::RefusedWhenNew(why) => format!("no effect with data, and refused without: {why}"),
     }
 }
 

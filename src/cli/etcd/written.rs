@@ -1,16 +1,19 @@
 //! Reads the flags of etcd as etcd does: from the command line and from variables such as `ETCD_NAME`, or from
-//! one YAML file, which then replaces both.
+//! one YAML file, which then replaces both, except for `--version` and `--dry-run`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use super::go;
-use super::table::{self, Flag};
+use super::table::{self, Effect, Flag};
 use crate::cli::formats::{self, FileFormat};
 
 /// The prefix of the variables.
 const PREFIX: &str = "ETCD_";
+
+/// The flags that keep the node from starting. They say what to do with the settings, so no file replaces them.
+const ACTIONS: [&str; 2] = ["version", "dry-run"];
 
 /// A flag that the user has set.
 #[derive(Debug)]
@@ -45,13 +48,20 @@ impl Written {
         let variables: Vec<_> = variables.filter(|(name, _)| name.starts_with(PREFIX)).collect();
         let variable = variables.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE").map(|(_, file)| file);
         let file = written.get("config-file").map(|given| &given.value).or(variable).cloned();
-        match file.filter(|file| !file.is_empty()) {
-            Some(file) => Self::of_file(Path::new(&file)),
-            None => {
-                variables.into_iter().for_each(|(name, value)| written.add_variable(name, &value));
-                written
-            }
-        }
+        let Some(file) = file.filter(|file| !file.is_empty()) else {
+            variables.into_iter().for_each(|(name, value)| written.add_variable(name, &value));
+            return written;
+        };
+
+        let is_action = |name: &str| flag_of(name).is_some_and(|flag| ACTIONS.contains(&flag.name));
+        let actions = variables.into_iter().filter(|(name, _)| is_action(name));
+        actions.for_each(|(name, value)| written.add_variable(name, &value));
+        let mut of_file = Self::of_file(Path::new(&file));
+        let is_asked = |(name, given): &(&str, Given)| ACTIONS.contains(name) && given.value == "true";
+        of_file.values.extend(written.values.into_iter().filter(is_asked));
+        // An argument that cannot be read may hide `--dry-run`.
+        of_file.problems.extend(written.problems);
+        of_file
     }
 
     /// A flag that the user has set to something.
@@ -79,10 +89,13 @@ impl Written {
     }
 
     fn add(&mut self, flag: &Flag, value: &str, form: String) {
-        if value.is_empty() {
+        let is_argument = form.starts_with("--");
+        if value.is_empty() && !(is_argument && ACTIONS.contains(&flag.name)) {
             return;
         }
         let value = match (flag.is_switch(), go::boolean(value)) {
+            // A leftover such as `ETCD_DEBUG=yes`, which etcd 3.7 does not read.
+            (true, None) if !is_argument && matches!(flag.effect, Effect::Ignored(_)) => value.to_owned(),
             (true, None) => {
                 return self.problems.push((form, format!("{value:?} is neither true nor false")));
             }

@@ -42,6 +42,20 @@ const MAX_INFLIGHT: RangeInclusive<u64> = 1..=1_000_000;
 /// At most a year. A longer time is a mistake in the unit.
 const AUTH_TOKEN_TTL_S: RangeInclusive<u64> = 1..=366 * 24 * 3600;
 
+/// The allowed number that is nearest to the value of this flag, if the value is beyond a limit that etcd does not
+/// have.
+pub fn nearest_allowed(flag: &str, value: &str) -> Option<u64> {
+    let allowed = match flag {
+        "max-request-bytes" => MAX_REQUEST_BYTES,
+        "max-txn-ops" => MAX_TXN_OPS,
+        "watch-progress-notify-interval-ms" => MIN_WATCH_PROGRESS_MS..=MAX_MS,
+        _ => return None,
+    };
+    // For etcd, 0 is no small number, but a default or a mistake.
+    let value = value.parse::<u64>().ok().filter(|value| *value > 0 && !allowed.contains(value))?;
+    Some(value.clamp(*allowed.start(), *allowed.end()))
+}
+
 /// Everything that is wrong with the settings, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problems(pub(super) Vec<Problem>);

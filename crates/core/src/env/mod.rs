@@ -58,15 +58,20 @@ pub struct World {
     pub security: Security,
 }
 
-/// The data directory of an etcd, if `data_dir` is directly in it.
+/// The data directory of an etcd, if `data_dir` is directly in it. Some of its files may be missing.
 pub fn etcd_around(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     // DATA_DIR itself may be a link to another disk.
     let data_dir = std::path::absolute(data_dir)?;
     let Some(around) = data_dir.parent() else { return Ok(None) };
     // If this cannot be found out, the node must not found an empty cluster beside the data.
-    let is_there =
-        around.join(overlay::ETCD_TABLE).try_exists().map_err(disk::cannot("look into", around))?;
-    Ok(is_there.then(|| around.to_owned()))
+    for part in ["member/snap", "member/wal"] {
+        match around.join(part).symlink_metadata() {
+            Ok(_) => return Ok(Some(around.to_owned())),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
+            Err(error) => return Err(disk::cannot("look into", around)(error)),
+        }
+    }
+    Ok(None)
 }
 
 impl World {

@@ -23,7 +23,8 @@ use crate::proto::log::compare::With;
 use crate::proto::log::{self, AlarmKind, Caller, ChangeUsers, Command, CommandBatch, caller, txn_op};
 use crate::types::LogId;
 
-use super::stopped::{MEMBER_CHANGE, StoppedEtcd, decode};
+use super::members::MEMBER_CHANGE;
+use super::stopped::{StoppedEtcd, decode};
 
 /// The fields of requests that change nothing that a node keeps: those of etcd's second API (2), reads, logins, the
 /// version, and the names and client URLs of members. A checkpoint of leases (11) only shortens their time.

@@ -14,12 +14,15 @@
 //! 2. A converts its data (`found`). C joins the new cluster.
 //! 3. B starts later. It finds a cluster with the id of its etcd, and joins as well.
 //!
-//! `stopped` reads etcd's files, and `commands` turns the entries that only etcd's log has into ours.
+//! `stopped` reads etcd's files, `members` finds its voters, and `commands` turns the entries that only etcd's log
+//! has into ours. `v2` finds keys that stay behind.
 
 mod agree;
 mod commands;
 mod found;
+mod members;
 mod stopped;
+mod v2;
 
 use std::io;
 use std::sync::Arc;
@@ -34,7 +37,8 @@ use super::directory::Directory;
 use super::identity::{Identity, Membership};
 use super::invalid;
 
-pub use stopped::{EtcdMember, StoppedEtcd};
+pub use members::EtcdMember;
+pub use stopped::StoppedEtcd;
 
 /// Prepares the directory of a node that is about to start, if there is an etcd beside it.
 pub async fn take_over(config: &Config, world: &World) -> io::Result<()> {
@@ -73,6 +77,9 @@ async fn begin(
     let stopped = world.workers.run("etcd", move || StoppedEtcd::read(etcd.as_ref())).await??;
     let data = goes_on(known, stopped.data()?, place)?;
     tracing::info!("{place} has the data of {stopped}");
+    if let Some(warning) = stopped.left_behind() {
+        tracing::warn!("{warning}");
+    }
     let founds = data.founds || stopped.voters().eq([data.member]);
     directory.identity.etcd = Some(data);
     match founds {

@@ -6,62 +6,22 @@ use std::io;
 
 use bytes::Bytes;
 use prost::Message;
-use serde::Deserialize;
 
 use crate::env::{Disk, Workers};
 use crate::node::consensus::types::encode_member;
 use crate::node::membership::changes::awaited;
 use crate::node::membership::invalid;
-use crate::node::storage::etcd::{EtcdLog, EtcdTable, LogEntry, TableFile};
+use crate::node::storage::etcd::{EtcdLog, EtcdSnapshot, EtcdTable, TableFile, entries_after};
 use crate::node::storage::mvcc::{BackupFile, Restored};
 use crate::proto::etcdserverpb::AlarmMember;
 use crate::proto::log::{EtcdData, Membership, VoterSet};
 use crate::proto::peer::NewMember;
 
-use super::commands;
+use super::members::{self, EtcdMember, MEMBER_CHANGE, Roster};
+use super::{commands, v2};
 
-/// A member as etcd stores it, in JSON.
-#[derive(Clone, Debug, Deserialize)]
-pub struct EtcdMember {
-    /// Empty if the member has never started.
-    #[serde(default)]
-    pub name: String,
-    #[serde(default, rename = "peerURLs")]
-    pub peer_urls: Vec<String>,
-    #[serde(default, rename = "isLearner")]
-    pub is_learner: bool,
-}
-
-type Members = BTreeMap<u64, EtcdMember>;
-
-/// The ids that Raft counts, since version 3.5. The list of members may also have some that were removed.
-#[derive(Debug, Default, Deserialize)]
-struct RaftMembers {
-    #[serde(default)]
-    voters: BTreeSet<u64>,
-    #[serde(default)]
-    learners: BTreeSet<u64>,
-}
-
-/// A change of the members in the log.
-#[derive(Clone, PartialEq, Message)]
-struct MemberChange {
-    #[prost(int32, tag = "2")]
-    kind: i32,
-    #[prost(uint64, tag = "3")]
-    member: u64,
-    /// The member in JSON.
-    #[prost(bytes = "bytes", tag = "4")]
-    context: Bytes,
-}
-
-const ADD: i32 = 0;
-const REMOVE: i32 = 1;
-const UPDATE: i32 = 2;
-const ADD_LEARNER: i32 = 3;
-
-/// The kind of the log entries with a [`MemberChange`]. All others have requests.
-pub const MEMBER_CHANGE: i32 = 1;
+/// The number of names in the warning about keys of the v2 API.
+const V2_EXAMPLES: usize = 3;
 
 /// A stopped member of etcd. Its files are only read.
 pub struct StoppedEtcd {
@@ -71,6 +31,8 @@ pub struct StoppedEtcd {
     pub(super) alarms: Vec<AlarmMember>,
     pub(super) log: EtcdLog,
     table: EtcdTable,
+    /// The names at the top of the v2 store.
+    v2_names: BTreeSet<String>,
 }
 
 impl StoppedEtcd {
@@ -78,19 +40,49 @@ impl StoppedEtcd {
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
         let table = EtcdTable::open(disk)?;
         let log = EtcdLog::read(disk, table.applied()?)?;
-        let mut members = members(&table)?;
-        let changes = log.ahead.iter().filter(|entry| entry.kind == MEMBER_CHANGE);
-        changes.into_iter().try_for_each(|entry| change(&mut members, entry))?;
-        if !members.contains_key(&log.member) {
-            return Err(invalid(
-                "this member was removed from its etcd cluster. To start the node as a new member, empty its directory, and use --join",
-            ));
-        }
-        let alarms = table.items("alarm")?.into_keys().map(|alarm| decode(alarm.into()));
-        let alarms = alarms.collect::<io::Result<Vec<AlarmMember>>>()?;
         let version = table.items("cluster")?.remove(b"clusterVersion".as_slice()).unwrap_or_default();
         let version = String::from_utf8(version).map_err(invalid)?;
-        Ok(Self { version, members, alarms, log, table })
+
+        let snapshot = EtcdSnapshot::newest(disk, log.last.index)?;
+        let later =
+            entries_after(disk, snapshot.index, |entry| entry.kind == MEMBER_CHANGE || v2::is_write(entry));
+        let v2_names = v2::top_names(&snapshot, later.as_deref().unwrap_or_default());
+        let later = later.map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("the members are in member/snap/*.snap, and in the log after it: {error}"),
+            )
+        });
+        let of_raft = later.and_then(|later| Roster::of_snapshot(&snapshot)?.after(&later));
+        let of_table = Roster::of_table(&table)?.after(&log.ahead)?;
+        let Roster { members, removed } = members::choose(&version, of_table, of_raft)?;
+        if removed.contains(&log.member) {
+            return Err(invalid(
+                "this member was removed from its etcd cluster. To add it as a new member, start the node with another data directory, and let it join",
+            ));
+        }
+        if !members.contains_key(&log.member) {
+            return Err(members::undecided(format_args!(
+                "its member {:x} is not among its members",
+                log.member
+            )));
+        }
+
+        let alarms = table.items("alarm")?.into_keys().map(|alarm| decode(alarm.into()));
+        let alarms = alarms.collect::<io::Result<Vec<AlarmMember>>>()?;
+        Ok(Self { version, members, alarms, log, table, v2_names })
+    }
+
+    /// A warning about data that a node does not take over, if there is any.
+    pub fn left_behind(&self) -> Option<String> {
+        let examples: Vec<String> =
+            self.v2_names.iter().take(V2_EXAMPLES).map(|name| format!("{:?}", format!("/{name}"))).collect();
+        (!examples.is_empty()).then(|| {
+            format!(
+                "etcd has keys of its v2 API, such as {}, which are not taken over. They stay in etcd's directory `member`: keep it, or copy them to the v3 API with etcd first",
+                examples.join(", ")
+            )
+        })
     }
 
     pub fn voters(&self) -> impl Iterator<Item = u64> {
@@ -149,67 +141,4 @@ impl Display for StoppedEtcd {
 
 pub fn decode<M: Message + Default>(bytes: Bytes) -> io::Result<M> {
     M::decode(bytes).map_err(|error| invalid(format!("etcd's data cannot be read: {error}")))
-}
-
-fn members(table: &EtcdTable) -> io::Result<Members> {
-    let mut members = Members::new();
-    for (id, member) in table.items("members")? {
-        let id = std::str::from_utf8(&id).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
-        let id = id.ok_or_else(|| invalid("a member of etcd has no valid id"))?;
-        members.insert(id, serde_json::from_slice(&member)?);
-    }
-    if let Some(known) = table.items("meta")?.get(b"confState".as_slice()) {
-        let RaftMembers { voters, learners } = serde_json::from_slice(known)?;
-        members.retain(|id, _| voters.contains(id) || learners.contains(id));
-        members.iter_mut().for_each(|(id, member)| member.is_learner = !voters.contains(id));
-    }
-    Ok(members)
-}
-
-fn change(members: &mut Members, entry: &LogEntry) -> io::Result<()> {
-    let MemberChange { kind, member: id, context } = decode(entry.data.clone())?;
-    let new = || serde_json::from_slice::<EtcdMember>(&context).map_err(io::Error::from);
-    match (kind, members.get_mut(&id)) {
-        (REMOVE, _) => drop(members.remove(&id)),
-        (UPDATE, Some(member)) => member.peer_urls = new()?.peer_urls,
-        // A learner that is promoted is added once more.
-        (ADD, Some(member)) => member.is_learner = false,
-        (ADD | ADD_LEARNER, None) => {
-            members.insert(id, EtcdMember { is_learner: kind == ADD_LEARNER, ..new()? });
-        }
-        (UPDATE, None) | (ADD_LEARNER, Some(_)) => {}
-        _ => return Err(invalid(format!("etcd's log has an unknown change of its members ({kind})"))),
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn entry(kind: i32, member: u64, context: &'static str) -> LogEntry {
-        let data = MemberChange { kind, member, context: context.into() }.encode_to_vec().into();
-        LogEntry { kind: MEMBER_CHANGE, term: 1, index: 1, data }
-    }
-
-    #[test]
-    fn changes_of_the_members_apply_in_their_order() {
-        let mut members = Members::new();
-        let first = r#"{"id":1,"peerURLs":["http://a:1"],"name":"a","clientURLs":["http://a:2"]}"#;
-        let moved = r#"{"id":1,"peerURLs":["http://b:1"]}"#;
-        let learner = r#"{"id":2,"peerURLs":["http://c:1"],"isLearner":true}"#;
-        let mut apply = |kind, member, context| {
-            change(&mut members, &entry(kind, member, context)).expect("a known change");
-            let shown =
-                |(id, member): (&u64, &EtcdMember)| (*id, member.peer_urls[0].clone(), member.is_learner);
-            members.iter().map(shown).collect::<Vec<_>>()
-        };
-        apply(ADD, 1, first);
-        apply(UPDATE, 1, moved);
-        let url = |host: &str| format!("http://{host}:1");
-        assert_eq!(apply(ADD_LEARNER, 2, learner), [(1, url("b"), false), (2, url("c"), true)]);
-        assert_eq!(apply(ADD, 2, learner), [(1, url("b"), false), (2, url("c"), false)]);
-        assert_eq!(apply(REMOVE, 1, ""), [(2, url("c"), false)]);
-        assert!(change(&mut members, &entry(9, 1, "")).is_err());
-    }
 }

@@ -18,12 +18,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{invalid, unfinished};
+use super::{incomplete, invalid, unfinished};
 use crate::env::{Disk, File};
 use crate::types::{LogId, LogIndex};
 
 const DIRECTORY: &str = "member/wal";
 const BUFFER_BYTES: usize = 1 << 20;
+/// The size at which etcd continues in a new file. It then cuts the zeros off the old one.
+const FULL_FILE_BYTES: u64 = if cfg!(test) { 8000 } else { 64_000_000 };
 /// The unit that a disk writes completely or not at all.
 const SECTOR_BYTES: u64 = 512;
 /// The limit of the entries that only the log has. They are kept in memory, and there are seldom more than
@@ -103,6 +105,12 @@ impl EtcdLog {
         if log.member == 0 {
             return Err(invalid("etcd's log does not name its member"));
         }
+        let (last, known) = (log.last.index, applied.max(log.committed));
+        if last < known {
+            return Err(incomplete(format_args!(
+                "etcd's log in {DIRECTORY} ends at entry {last}, but etcd had reached entry {known}"
+            )));
+        }
         Ok(log)
     }
 
@@ -122,8 +130,9 @@ impl EtcdLog {
             SNAPSHOT => {
                 let Snapshot { index, term } = decode(data)?;
                 // A leader has sent this snapshot, because the member was too far behind.
-                if index > self.last.index {
+                if index > self.last.index || term > self.last.term {
                     self.last = LogId { term, index };
+                    (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
                     if index > applied {
                         return Err(unfinished(
                             "etcd has received a snapshot, and has not put it into its table",
@@ -137,9 +146,13 @@ impl EtcdLog {
     }
 
     fn add(&mut self, entry: LogEntry, applied: LogIndex) -> io::Result<()> {
-        let Some(place) = entry.index.checked_sub(applied + 1) else { return Ok(()) };
+        let Some(place) = entry.index.checked_sub(applied + 1) else {
+            // This entry replaces all later ones, too.
+            (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
+            return Ok(());
+        };
         if place > self.ahead.len() as u64 {
-            return Err(invalid(format_args!("etcd's log lacks the entries before {}", entry.index)));
+            return Err(lacks_entries(entry.index));
         }
         let replaced = self.ahead.drain(place as usize..);
         self.ahead_bytes -= replaced.map(|entry| entry.data.len()).sum::<usize>();
@@ -158,6 +171,37 @@ pub fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
     // The table seems to have everything, so no entry is kept.
     read_from(disk, known, &mut |record| log.take(record, LogIndex::MAX - 1))?;
     Ok(log.last)
+}
+
+/// Those entries after this index that are wanted. Fails unless the log has all entries from there on.
+pub fn entries_after(
+    disk: &dyn Disk,
+    after: LogIndex,
+    is_wanted: fn(&LogEntry) -> bool,
+) -> io::Result<Vec<LogEntry>> {
+    let (mut entries, mut last) = (Vec::<LogEntry>::new(), after);
+    read_from(disk, after, &mut |record| match record.kind {
+        ENTRY => {
+            let entry: LogEntry = decode(record.data)?;
+            if entry.index > last + 1 {
+                return Err(lacks_entries(entry.index));
+            }
+            last = entry.index.max(after);
+            entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
+            entries.extend(Some(entry).filter(|entry| entry.index > after && is_wanted(entry)));
+            Ok(())
+        }
+        SNAPSHOT => {
+            let Snapshot { index, .. } = decode(record.data)?;
+            if index > last { Err(lacks_entries(index + 1)) } else { Ok(()) }
+        }
+        _ => Ok(()),
+    })?;
+    Ok(entries)
+}
+
+fn lacks_entries(before: LogIndex) -> io::Error {
+    incomplete(format_args!("etcd's log in {DIRECTORY} lacks the entries before {before}"))
 }
 
 fn decode<M: Message + Default>(data: Bytes) -> io::Result<M> {
@@ -181,13 +225,22 @@ fn read_from(
         true => invalid(format_args!(
             "{DIRECTORY} has no log. If etcd had another directory for it (--wal-dir), move it here, or replace {DIRECTORY} by a link"
         )),
-        false => invalid(format_args!("etcd's log begins after entry {index}, where its table ends")),
+        false => lacks_entries(files[0].0),
     })?;
     let mut crc = 0;
     for (place, (_, name)) in files.iter().enumerate().skip(start) {
         let mut file = LogFile::open(disk, name, place + 1 == files.len())?;
         while let Some(record) = file.next(&mut crc)? {
             each(record)?;
+        }
+        // A file gets its name only when it has its first records.
+        if file.at == 0 {
+            return Err(incomplete(format_args!("{DIRECTORY}/{name} is empty")));
+        }
+        if file.is_last && file.at == file.bytes && file.bytes >= FULL_FILE_BYTES {
+            return Err(incomplete(format_args!(
+                "{DIRECTORY}/{name} is full, and the file after it is missing"
+            )));
         }
     }
     Ok(())
@@ -231,7 +284,7 @@ impl<'a> LogFile<'a> {
         let mut length = [0; 8];
         let start = self.at + length.len() as u64;
         if start > self.bytes {
-            return Ok(None);
+            return if self.has_only_zeros()? { Ok(None) } else { Err(self.damaged()) };
         }
         self.input.read_exact(&mut length)?;
         let (message_bytes, padding) = match i64::from_le_bytes(length) {
@@ -404,6 +457,33 @@ mod tests {
         file.set_len(end as u64 - 1000).expect("cut");
         let why = EtcdLog::read(&disk, 0).expect_err("the file is cut off").to_string();
         assert!(why.contains("start etcd here once more"), "{why}");
+    }
+
+    #[test]
+    fn an_entry_that_the_table_has_replaces_later_ones() {
+        let (disk, mut log) = (FakeDisk::new(), Writer::default());
+        log.begin();
+        (1..5).for_each(|index| log.entry(2, index, 20));
+        log.entry(3, 2, 20);
+        log.end(&disk, FIRST);
+        assert_eq!(ids(&EtcdLog::read(&disk, 2).expect("whole")), []);
+        assert_eq!(entries_after(&disk, 1, |_| true).expect("whole").len(), 1);
+    }
+
+    #[test]
+    fn a_log_without_its_end_is_refused() {
+        let refusal =
+            |disk: &FakeDisk, applied| EtcdLog::read(disk, applied).expect_err("no end").to_string();
+        let disk = disk();
+        assert!(refusal(&disk, 7).contains("had reached entry 7"));
+        disk.open(SECOND, false).and_then(|file| file.set_len(0)).expect("emptied");
+        assert!(refusal(&disk, 2).contains("is empty"));
+
+        let (disk, mut log) = (FakeDisk::new(), Writer::default());
+        log.begin();
+        log.entry(2, 1, FULL_FILE_BYTES as usize);
+        disk.open(FIRST, true).and_then(|file| file.write_at(0, &log.bytes)).expect("written");
+        assert!(refusal(&disk, 1).contains("the file after it is missing"));
     }
 
     #[test]

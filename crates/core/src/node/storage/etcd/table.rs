@@ -9,6 +9,7 @@ use bellwether_bolt::{ReadAt, Reader};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::incomplete;
 use crate::env::{Disk, File};
 use crate::types::LogIndex;
 
@@ -57,7 +58,12 @@ pub struct EtcdTable(Reader<TableFile>);
 
 impl EtcdTable {
     pub fn open(disk: &dyn Disk) -> io::Result<Self> {
-        Ok(Self(Reader::open(TableFile::open(disk)?)?))
+        let table = TableFile::open(disk).and_then(Reader::open);
+        table.map(Self).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => incomplete(format_args!("etcd's table {PATH} is missing")),
+            io::ErrorKind::InvalidData => incomplete(format_args!("etcd's table {PATH} is damaged: {error}")),
+            _ => error,
+        })
     }
 
     pub fn file(&self) -> &TableFile {
