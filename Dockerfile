@@ -17,6 +17,8 @@ WORKDIR /src
 COPY --from=dependencies /src .
 RUN cargo build --locked --profile ${PROFILE}
 COPY . .
+# For `--version`: `--build-arg BUILD_COMMIT=$(git rev-parse --short HEAD)`.
+ARG BUILD_COMMIT
 # Newer than the empty ones that were built.
 RUN touch src/main.rs src/lib.rs crates/core/src/lib.rs crates/lab/src/lib.rs crates/server/src/lib.rs \
     && cargo install --locked --path . --root /out --profile ${PROFILE}

@@ -26,6 +26,9 @@ pub struct Identity {
     /// older copy. Older versions drop this field.
     #[prost(uint64, optional, tag = "9")]
     pub table_index: ::core::option::Option<u64>,
+    /// The newest log format of the version with which this node came to its cluster. Older versions drop this field.
+    #[prost(uint32, tag = "10")]
+    pub first_format: u32,
 }
 /// The reason why this node must not serve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,16 +1,18 @@
 //! Writes `tracing` events to standard error, as text for people or as JSON.
 //!
 //! An event becomes a [`LogLine`](line::LogLine): a message and fields, without control characters that could do
-//! harm. [`mod@format`] writes the line in either form. `tracing` filters the events. Libraries log less than
-//! `LOG_LEVEL` alone would allow. [`repeats`] keeps peers and clients from flooding the log with warnings.
+//! harm. [`mod@format`] writes the line in either form. [`targets`] names and filters the events. Libraries log
+//! less than `LOG_LEVEL` alone would allow.
+//! [`repeats`] keeps peers and clients from flooding the log with warnings.
 
 mod format;
 mod line;
 mod repeats;
+mod targets;
 
 use std::io::IsTerminal;
 
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
@@ -42,7 +44,11 @@ pub fn init(settings: &LogSettings, node: &str) {
         // A closed pipe must not end the node: the message about the failed write would go to the same pipe,
         // and panic.
         .log_internal_errors(false);
-    let subscriber = tracing_subscriber::registry().with(filter(&settings.log_level)).with(layer);
+    let filter = filter(&settings.log_level);
+    let highest = highest_level(&filter);
+    // This runs once for each place in the code that logs.
+    let filter = filter_fn(move |event| *event.level() <= targets::level(&filter, event.target()));
+    let subscriber = tracing_subscriber::registry().with(filter.with_max_level_hint(highest)).with(layer);
     // Only a second call can fail, and then the log of the first call serves as well.
     let _ = tracing::subscriber::set_global_default(subscriber);
 }
@@ -55,22 +61,13 @@ pub fn now() -> String {
     time
 }
 
-/// The first version had these modules at the top.
-const MODULES: [(&str, &str); 2] = [
-    ("bellwether::consensus", "bellwether::node::consensus"),
-    ("bellwether::storage", "bellwether::node::storage"),
-];
-/// Users write `bellwether::` for the modules of all crates.
-const CRATES: [&str; 2] = ["bellwether_core::", "bellwether_server::"];
+fn highest_level(filter: &Targets) -> LevelFilter {
+    filter.iter().map(|(_, level)| level).chain(filter.default_level()).max().unwrap_or(LevelFilter::OFF)
+}
 
 fn filter(level: &str) -> Targets {
-    let parse = |level: &str| level.parse::<Targets>().unwrap_or_default();
-    let named = MODULES.iter().fold(level.to_owned(), |level, (name, real)| level.replace(name, real));
-    let filter = CRATES
-        .iter()
-        .fold(parse(level), |filter, name| filter.with_targets(parse(&named.replace("bellwether::", name))));
-    let chatty =
-        filter.iter().map(|(_, level)| level).chain(filter.default_level()).max() > Some(LevelFilter::WARN);
+    let filter = level.parse::<Targets>().unwrap_or_default();
+    let chatty = highest_level(&filter) > LevelFilter::WARN;
     let quiet = QUIET.into_iter().filter(|(library, _)| chatty && !level.contains(library));
     filter.with_targets(quiet)
 }
@@ -85,17 +82,5 @@ mod tests {
         assert!(filter("debug,openraft=debug").to_string().contains("openraft=debug"));
         assert!(!filter("debug,openraft=debug").to_string().contains("openraft=off"));
         assert_eq!(filter("error").to_string(), "error");
-    }
-
-    #[test]
-    fn modules_of_the_node_have_the_names_of_released_versions() {
-        for (level, real) in [
-            ("info,bellwether::node=debug", "bellwether_core::node=debug"),
-            ("info,bellwether::server=debug", "bellwether_server::server=debug"),
-            ("info,bellwether::consensus=debug", "bellwether_core::node::consensus=debug"),
-            ("info,bellwether::api=debug", "bellwether::api=debug"),
-        ] {
-            assert!(filter(level).to_string().contains(real), "{level}");
-        }
     }
 }

@@ -49,16 +49,24 @@ mod target;
 mod template;
 mod txn;
 mod up;
+mod upgrade;
 mod users;
 mod watch;
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
+use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 
 pub use complete::answer_shell;
 pub use failure::{Exit, Failure, cannot};
+
+/// The version, and the commit if the build knew it (`build.rs`).
+static LONG_VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("BUILD_COMMIT") {
+    None | Some("") => env!("CARGO_PKG_VERSION").to_owned(),
+    Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
+});
 
 const EXAMPLE: &str = "\
 Example:
@@ -77,7 +85,7 @@ Exit codes: 0 success, 1 error (also if the output cannot be written), 2 invalid
 /// A replicated key-value store with leader election: one binary, JSON over HTTP, Raft
 /// underneath.
 #[derive(Debug, Parser)]
-#[command(name = "bellwether", version, after_help = EXAMPLE, max_term_width = 100)]
+#[command(name = "bellwether", version, long_version = LONG_VERSION.as_str(), after_help = EXAMPLE, max_term_width = 100)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -134,6 +142,8 @@ enum Command {
     Recover(Box<recover::Recover>),
     /// Transfer the leadership to another node
     Leader(leader::Leader),
+    /// Show whether an upgrade can still be rolled back, or finish it
+    Upgrade(upgrade::Upgrade),
     /// Turn authentication on or off
     Auth(users::Auth),
     /// Add, change or delete users
@@ -196,6 +206,7 @@ impl Cli {
             Command::Snapshot(snapshot) => snapshot.run(),
             Command::Recover(recover) => recover.run(),
             Command::Leader(leader) => leader.run(),
+            Command::Upgrade(upgrade) => upgrade.run(),
             Command::Auth(auth) => auth.run(),
             Command::User(user) => user.run(),
             Command::Role(role) => role.run(),

@@ -5,10 +5,10 @@ mod live;
 
 use std::collections::BTreeSet;
 
-use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
+use bellwether_client::{Client, Error, LogFormat, MemberStatus, NodeStatus};
 
 use super::endpoints::{self, Call, Endpoints};
-use super::{Exit, Failure, output};
+use super::{Exit, Failure, output, upgrade};
 
 #[derive(Debug, clap::Args)]
 pub struct Status {
@@ -34,6 +34,7 @@ struct Row {
     status: NodeStatus,
     /// Whether the node reports that it is ready, and otherwise why not.
     ready: Result<String, String>,
+    log_format: Option<LogFormat>,
 }
 
 impl Status {
@@ -54,6 +55,11 @@ impl Status {
                 silent.iter().try_for_each(|member| output::line(silent_json(member)))?;
             }
             false => output::print(table(&rows, &silent, &unreachable))?,
+        }
+        // A node that is behind may not know the newest format yet.
+        let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
+        if let Some(format) = format.filter(|format| format.rollback_possible && !self.json) {
+            output::note(upgrade::describe(format));
         }
         if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
             return Err(Failure::error(format!("{} is not ready", row.status.node_id)));
@@ -82,7 +88,8 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
             Ok(status) => {
                 let ready = client.readiness_of(&endpoint).await;
                 let ready = ready.unwrap_or_else(|error| Err(error.to_string()));
-                rows.push(Row { endpoint, status, ready });
+                let log_format = client.log_format_of(&endpoint).await.ok().flatten();
+                rows.push(Row { endpoint, status, ready, log_format });
             }
             Err(Error::Unreachable { why }) => unreachable.push((endpoint, why)),
             Err(error) => unreachable.push((endpoint, error.to_string())),
@@ -143,6 +150,8 @@ impl Row {
             "freeDiskBytes": self.status.free_disk_bytes,
             "uptimeSeconds": self.status.uptime_seconds,
             "version": self.status.version,
+            "logFormat": self.log_format.map(|format| format.in_use),
+            "rollbackPossible": self.log_format.map(|format| format.rollback_possible),
             "ready": self.ready.is_ok(),
             "notReady": self.ready.as_ref().err(),
         })
@@ -269,7 +278,7 @@ mod tests {
             members: vec![member("node-1"), member("node-2")],
             idempotency_keys: true,
         };
-        let rows = [Row { endpoint: "http://a:1".into(), status, ready: Ok("ok".into()) }];
+        let rows = [Row { endpoint: "http://a:1".into(), status, ready: Ok("ok".into()), log_format: None }];
         let unreachable = [("http://b:1".to_owned(), "timed out: http://b:1".to_owned())];
         assert_eq!(
             table(&rows, &silent(&rows), &unreachable),

@@ -42,7 +42,7 @@ fn steps(page: &str) -> Vec<Step> {
 }
 
 /// Whether `text` matches `pattern`, in which `...` stands for any text.
-fn matches(pattern: &str, text: &str) -> bool {
+pub fn matches(pattern: &str, text: &str) -> bool {
     let Some((before, last)) = pattern.rsplit_once("...") else { return pattern == text };
     let mut parts = before.split("...");
     let first = parts.next().unwrap_or_default();

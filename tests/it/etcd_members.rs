@@ -14,7 +14,7 @@ async fn post(cluster: &Cluster, i: usize, path: &str, body: &Value) -> (u16, Va
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_answers_as_etcds_do_until_it_votes() {
-    let cluster = Cluster::new(2, &[]);
+    let cluster = Cluster::new(2, &[("STRICT_LEARNER", "true")]);
     cluster.start_with(0, &cluster.env_alone(0)).await;
     cluster.wait_leader().await;
     cluster.put(0, "/key/a", "1").await.expect(200);
@@ -94,4 +94,24 @@ async fn a_member_without_the_clusters_data_reports_no_revision() {
     cluster.start(2).await;
     cluster.wait_leader().await;
     assert_eq!(revision().await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_of_serve_reads_and_writes() {
+    let cluster = Cluster::new(2, &[]);
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+    cluster.wait_leader().await;
+    let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
+    assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
+    cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
+    eventually(PATIENCE, || async {
+        let why = cluster.get(1, "/readyz").await.text();
+        if why.contains("is a learner") { Ok(()) } else { Err(why) }
+    })
+    .await;
+
+    assert_eq!(post(&cluster, 1, "/v3/kv/put", &json!({"key": "YQ==", "value": "MQ=="})).await.0, 200);
+    assert_eq!(post(&cluster, 1, "/v3/kv/range", &json!({"key": "YQ=="})).await.1["count"], "1");
+    let linearizable = RangeRequest { key: "a".into(), ..RangeRequest::default() };
+    assert_eq!(Etcd::at(&cluster, 1).kv().range(linearizable).await.expect("read").into_inner().count, 1);
 }

@@ -58,6 +58,10 @@ async fn up_tells_the_chapter_s_story_in_order() {
 async fn who_is_lost_and_who_is_back_is_told_once() {
     let cluster = Cluster::started(3, &[("LOG_FORMAT", "json")]).await;
     let leader = cluster.wait_leader().await;
+    assert!(
+        cluster.told(leader, r#""target":"bellwether::serve""#)
+            && !cluster.told(leader, r#""target":"bellwether_"#)
+    );
     let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
     let log = |i: usize| std::fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
     let tells = |i: usize, what: String| {

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 /// The released versions, the oldest first.
-const COMMITS: [&str; 2] = ["deb0c8d", "5cafb0b"];
+const COMMITS: [&str; 3] = ["deb0c8d", "5cafb0b", "c134f28"];
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/released").join(file)

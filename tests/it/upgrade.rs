@@ -3,7 +3,77 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::support::{Cluster, Settings, Workload};
+use bellwether_client::{Client, Value, WriteOptions};
+use serde_json::json;
+
+use crate::directories::{bellwether, told};
+use crate::released::data::opened;
+use crate::support::{Cluster, PATIENCE, Settings, Workload, eventually};
+
+/// Runs a command of the present version, which must succeed.
+fn run(cluster: &Cluster, command: &str) -> String {
+    let urls: Vec<String> = (0..cluster.len()).map(|i| cluster.url(i)).collect();
+    let endpoints = format!("--endpoint={}", urls.join(","));
+    let output = bellwether(&[command.split(' ').collect(), vec![&endpoints[..]]].concat());
+    assert!(output.status.success(), "{command}: {output:?}");
+    told(&output)
+}
+
+/// Commands that older versions had, or whose writes they can read.
+fn write_as_usual(cluster: &Cluster) {
+    for command in ["put plain 1", "put plain 2 --ttl=1h", "txn --put=plain=3", "del plain", "lease grant"] {
+        run(cluster, command);
+    }
+}
+
+/// Waits until all running nodes know that all members read the newest format, and use this one.
+async fn uses_format(cluster: &Cluster, in_use: u32) {
+    let expected = json!({"inUse": in_use, "readByAll": 5, "newest": 5, "rollbackPossible": in_use < 5});
+    for i in (0..cluster.len()).filter(|i| cluster.runs(*i)) {
+        eventually(PATIENCE, || async {
+            let status = cluster.status(i).await?;
+            let is_right = status["logFormat"] == expected && status["idempotencyKeys"] == (in_use == 5);
+            if is_right { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
+    for by_command in [true, false] {
+        let cluster = opened("deb0c8d").await;
+        uses_format(&cluster, 3).await;
+        write_as_usual(&cluster);
+        cluster.wait_equal_hashes().await;
+        uses_format(&cluster, 3).await;
+        assert!(run(&cluster, "status").contains("a rollback is possible"));
+        assert!(run(&cluster, "status --json").contains(r#""rollbackPossible":true"#));
+
+        if by_command {
+            assert!(run(&cluster, "upgrade finish").contains("no rollback is possible"));
+        } else {
+            let options =
+                WriteOptions { idempotency_key: Some("mine".to_owned()), ..WriteOptions::default() };
+            let client = Client::new((0..3).map(|i| cluster.url(i))).expect("endpoints");
+            client.put("keyed", Value::string("v"), &options).await.expect("written");
+        }
+        uses_format(&cluster, 5).await;
+        assert!(run(&cluster, "upgrade status").contains("no rollback is possible"));
+        assert!(!run(&cluster, "status").contains("rollback"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_uses_the_newest_format_also_on_members_that_join() {
+    let cluster = Cluster::new(2, &[]);
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+    uses_format(&cluster, 5).await;
+    cluster.wait_leader().await;
+    cluster.put(0, "/key/a", "1").await.expect(200);
+    cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
+    uses_format(&cluster, 5).await;
+}
 
 /// The versions of all members, as the first one reports them.
 async fn versions(cluster: &Cluster) -> Vec<String> {
@@ -32,6 +102,8 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
     }
     workload.wait_progress(50).await;
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
+    write_as_usual(&cluster);
+    assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
     for i in 0..3 {
         workload.wait_progress(50).await;
         cluster.term(i);

@@ -41,8 +41,10 @@ pub(crate) struct Inner {
     pub out_of_reach: Mutex<Option<String>>,
     /// The index of the endpoint that answered the last read.
     pub reader: AtomicUsize,
-    /// Whether the cluster remembers idempotency keys, as the last status said.
+    /// Whether the cluster uses idempotency keys, as the last status said.
     pub remembers_writes: AtomicBool,
+    /// Whether it would begin to use them for a caller's own key.
+    pub accepts_keys: AtomicBool,
     pub idempotency_keys: IdempotencyKeys,
     /// Each lease that is being revoked in the background holds a receiver.
     pub unsettled: watch::Sender<()>,
@@ -109,6 +111,7 @@ impl Client {
             out_of_reach: Mutex::default(),
             reader: AtomicUsize::new(0),
             remembers_writes: AtomicBool::new(false),
+            accepts_keys: AtomicBool::new(false),
             idempotency_keys: IdempotencyKeys::new()?,
             unsettled: watch::Sender::new(()),
         };
@@ -227,7 +230,7 @@ impl Client {
         Ok(if response.status().is_success() { Ok(words) } else { Err(words) })
     }
 
-    async fn ask(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
+    pub(crate) async fn ask(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
         let sent = self.inner.transport.send(endpoint, &Ask::get(target), STATUS_TIMEOUT).await;
         sent.map_err(|error| match error {
             SendError::NotSent(_) => Error::Unreachable { why: error.why(endpoint) },

@@ -45,7 +45,7 @@ impl Client {
         for endpoint in self.inner.endpoints.clone() {
             let client = self.clone();
             asked.spawn(async move {
-                let answer = client.status_of(&endpoint).await;
+                let answer = client.whole_status_of(&endpoint).await;
                 (endpoint, answer)
             });
         }
@@ -54,12 +54,13 @@ impl Client {
             // A task can only be lost while the runtime shuts down.
             let Ok((url, answer)) = answer else { continue };
             if let Ok(status) = &answer {
-                self.inner.remembers_writes.store(status.idempotency_keys, Ordering::Relaxed);
-                if status.leads() {
+                self.inner.remembers_writes.store(status.node.idempotency_keys, Ordering::Relaxed);
+                self.inner.accepts_keys.store(status.accepts_keys(), Ordering::Relaxed);
+                if status.node.leads() {
                     return Ok(Route { node: url, forwards: false });
                 }
             }
-            answers.push((url, answer));
+            answers.push((url, answer.map(|status| status.node)));
         }
         told_leader(&answers, lock(&self.inner.out_of_reach).as_deref())
     }

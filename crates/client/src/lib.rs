@@ -23,6 +23,7 @@ mod target;
 pub mod tls;
 mod transport;
 mod txn;
+mod upgrade;
 mod value;
 mod watch;
 
@@ -39,5 +40,6 @@ pub use reply::{Entry, MemberStatus, NodeStatus, Written};
 pub use rows::{Change, KeyValue};
 pub use tls::Tls;
 pub use txn::{Compare, Is, Op, OpReply, Txn, TxnReply};
+pub use upgrade::LogFormat;
 pub use value::{InvalidJson, Value};
 pub use watch::{Changes, Watch};

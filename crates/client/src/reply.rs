@@ -70,7 +70,8 @@ pub struct NodeStatus {
     /// The cluster's members, as this node knows them.
     #[serde(default)]
     pub members: Vec<MemberStatus>,
-    /// Whether all members recognise a repeated write by its idempotency key.
+    /// Whether the cluster uses idempotency keys, so that the client adds one to each write. After an upgrade it
+    /// does not, until [`crate::Client::finish_upgrade`].
     #[serde(default)]
     pub idempotency_keys: bool,
 }

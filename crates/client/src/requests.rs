@@ -181,10 +181,12 @@ impl Client {
         let is_remembered = self.inner.remembers_writes.load(Ordering::Relaxed);
         match &write.repeat {
             Repeat::Harmless | Repeat::Never => Ok(None),
-            Repeat::Keyed(Some(_)) if !is_remembered => Err(Error::Refused {
-                message: "the cluster does not remember idempotency keys yet".to_owned(),
-                hint: Some("update all members first, or leave out the key".to_owned()),
-            }),
+            Repeat::Keyed(Some(_)) if !self.inner.accepts_keys.load(Ordering::Relaxed) => {
+                Err(Error::Refused {
+                    message: "the cluster does not remember idempotency keys yet".to_owned(),
+                    hint: Some("update all members first, or leave out the key".to_owned()),
+                })
+            }
             Repeat::Keyed(Some(key)) => Ok(Some(key.clone())),
             Repeat::Keyed(None) => Ok(is_remembered.then(|| self.inner.idempotency_keys.next())),
         }

@@ -69,6 +69,8 @@ pub struct Config {
     pub autopilot: bool,
     /// `MAX_LEARNERS`. `None` means no limit.
     pub max_learners: Option<usize>,
+    /// `STRICT_LEARNER`
+    pub strict_learner: bool,
     /// `DATA_DIR`
     pub data_dir: PathBuf,
     /// `ADVERTISE_URL`: the URL of this node for others, if their own `PEERS` do not name it.

@@ -47,7 +47,7 @@ impl Etcd {
         }
         let written = Written::read(&self.arguments, variables());
         if written.is_on("version") {
-            let own = env!("CARGO_PKG_VERSION");
+            let own = super::LONG_VERSION.as_str();
             return output::line(format_args!("etcd Version: {ETCD_VERSION}\nBellwether Version: {own}"));
         }
         let mut settings = WrittenSettings::default();

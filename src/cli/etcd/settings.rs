@@ -201,6 +201,7 @@ fn set_limits(written: &Written, settings: &mut WrittenSettings) {
         }
     }
     settings.set_default("max-learners", written.text("max-learners"));
+    settings.set_default("strict-learner", "true");
     // Programs that read the log of etcd can go on.
     settings.set_default("log-format", "etcd");
     let form = written.form("quota-backend-bytes");
@@ -269,6 +270,7 @@ mod tests {
         assert_eq!(config.listeners.clients[0].to_string(), "http://127.0.0.1:2379");
         assert_eq!(config.listeners.client_urls, ["http://localhost:2379"]);
         assert!(config.peers.is_empty() && !config.joins && config.separates_clients());
+        assert!(config.strict_learner);
         assert_eq!((config.quota_backend_bytes, config.max_learners), (2 << 30, Some(1)));
     }
 

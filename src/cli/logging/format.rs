@@ -15,8 +15,9 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::line::{LogLine, harmless};
+use super::line::{LogLine, harmless, harmless_json};
 use super::repeats::Repeats;
+use super::targets;
 use crate::config::{LogFormat, LogSettings};
 use crate::node::WRITES_LOG_TARGET;
 
@@ -80,7 +81,7 @@ impl NodeFormat {
         object.insert("node".to_owned(), self.node.clone().into());
         object.insert(target_key.to_owned(), target.into());
         object.insert(message_key.to_owned(), line.message.into());
-        writeln!(out, "{}", serde_json::Value::Object(object))
+        writeln!(out, "{}", harmless_json(&object.into()))
     }
 }
 
@@ -98,7 +99,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let (level, target) = (*event.metadata().level(), event.metadata().target());
+        let (level, target) = (*event.metadata().level(), targets::of(event.metadata().target()));
         let mut line = LogLine::of(event);
         if level <= Level::WARN {
             // Without any output, nothing is written.
@@ -152,6 +153,36 @@ mod tests {
         assert_eq!(text, "[node-1] 👑 Became LEADER for term 1 votes=2 key=a\\n[node-9] forged\\u{1b}[2J\n");
         assert!(format(LogFormat::Human, Level::WARN, false).starts_with("[node-1] warn: "));
         assert!(format(LogFormat::Human, Level::WARN, true).contains("\u{1b}[33mwarn:"));
+    }
+
+    #[test]
+    fn no_format_passes_on_what_a_terminal_would_obey() {
+        let key = "\u{1b}]0;x\u{7}\u{9b}2J\u{7f}\r\u{202e}\u{2028}";
+        for format in [LogFormat::Human, LogFormat::Json, LogFormat::Etcd] {
+            let node = NodeFormat {
+                node: "n".to_owned(),
+                format,
+                time: false,
+                colours: false,
+                repeats: Repeats::default(),
+            };
+            let (line, mut text) =
+                (LogLine { message: key.to_owned(), fields: vec![("key", key.into())] }, String::new());
+            let written = match format {
+                LogFormat::Human => node.human(None, &line, &mut Writer::new(&mut text)),
+                _ => node.json(Level::INFO, "bellwether::node", line, &mut Writer::new(&mut text)),
+            };
+            written.expect("writes");
+            assert!(
+                text.trim_end_matches('\n').chars().all(|c| c == ' ' || c.is_ascii_graphic()),
+                "{text:?}"
+            );
+            let read = serde_json::from_str::<serde_json::Value>(&text);
+            assert!(
+                matches!(format, LogFormat::Human) || read.is_ok_and(|object| object["key"] == key),
+                "{text:?}"
+            );
+        }
     }
 
     #[test]

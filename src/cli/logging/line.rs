@@ -1,11 +1,11 @@
 //! One event as data: its message and its fields, in order.
 
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-/// The content of an event. The text is still raw; the format for people escapes it.
+/// The content of an event. The text is still raw; each format escapes it.
 #[derive(Debug, Default)]
 pub struct LogLine {
     pub message: String,
@@ -59,17 +59,28 @@ impl Visit for LogLine {
     }
 }
 
-/// Escapes control characters in `text`. A line end in a key must not forge a log line, and an escape
+/// Whether a character acts on the terminal: a control character, a line separator, or a change of the direction
+/// of writing.
+fn is_harmful(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes such characters in `text`. A line end in a key must not forge a log line, and an escape
 /// sequence must not rewrite the terminal.
 pub fn harmless(text: &str) -> String {
-    if !text.chars().any(char::is_control) {
-        return text.to_owned();
-    }
-    let mut out = String::with_capacity(text.len() + 8);
+    escaped(text, |c| c.escape_default().to_string())
+}
+
+/// The same for JSON, whose encoder escapes only the characters below the space.
+pub fn harmless_json(value: &serde_json::Value) -> String {
+    escaped(&value.to_string(), |c| format!("\\u{:04x}", u32::from(c)))
+}
+
+fn escaped(text: &str, escape: fn(char) -> String) -> String {
+    let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        match c.is_control() {
-            // Writing to a String can't fail.
-            true => drop(write!(out, "{}", c.escape_default())),
+        match is_harmful(c) {
+            true => out += &escape(c),
             false => out.push(c),
         }
     }

@@ -56,7 +56,7 @@ fn has_all(expected: &Value, found: &Value) -> bool {
 }
 
 /// Unpacks the directories of three nodes. The nodes start on other ports than before.
-async fn opened(commit: &str) -> Cluster {
+pub async fn opened(commit: &str) -> Cluster {
     let cluster = Cluster::new(3, &[]);
     let (archive, data) = (path(&format!("{commit}.tar.gz")), cluster.data_dir(0));
     let dir = data.parent().expect("the directory of the cluster");

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{COMMITS, read};
+use crate::docs::matches;
 use crate::support::{Cluster, Raw, Request, Up, alone};
 
 /// The exit codes for which this test needs something else than a running cluster.
@@ -58,6 +59,11 @@ struct Call {
     after: Option<String>,
     #[serde(default)]
     reply: Example,
+    /// The whole body. `...` stands for any text in a line.
+    text: Option<String>,
+    /// Headers of the reply, in the same form.
+    #[serde(default)]
+    reply_headers: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -70,6 +76,8 @@ struct Run {
     exit: u8,
     #[serde(default)]
     prints: Example,
+    /// The whole standard output. `...` stands for any text in a line.
+    text: Option<String>,
 }
 
 /// Shows the names and types of fields. `null` stands for any value.
@@ -96,6 +104,13 @@ fn is_like(example: &Value, found: &Value) -> bool {
         }
         _ => std::mem::discriminant(example) == std::mem::discriminant(found),
     }
+}
+
+fn check_text(expected: &str, found: &str) -> Result<(), String> {
+    let (lines, found_lines) = (expected.split('\n'), found.split('\n'));
+    let is_same = lines.clone().count() == found_lines.clone().count()
+        && lines.zip(found_lines).all(|(line, found)| matches(line, found));
+    if is_same { Ok(()) } else { Err(format!("{found:?} is not {expected:?}")) }
 }
 
 /// The first JSON value after the first `mark`.
@@ -221,6 +236,11 @@ impl Call {
         if reply.status != self.status.unwrap_or(200) {
             return Err(format!("{}: {}", reply.status, reply.text()));
         }
+        self.text.iter().try_for_each(|text| check_text(text, &reply.text()))?;
+        for (name, value) in &self.reply_headers {
+            let found = reply.headers.get(name).and_then(|found| found.to_str().ok());
+            check_text(value, found.ok_or_else(|| format!("the header {name} is missing"))?)?;
+        }
         match &self.reply {
             Example(Value::Null) => Ok(Value::Null),
             _ => serde_json::from_slice(&reply.body).map_err(|error| format!("{error}: {}", reply.text())),
@@ -250,11 +270,13 @@ impl Run {
             ),
             _ => command,
         };
-        let told = up.run(&format!("{script} 2>&1; echo \"exit $?\""))?;
+        let errors = if self.text.is_some() { "" } else { "2>&1" };
+        let told = up.run(&format!("{script} {errors}; echo \"exit $?\""))?;
         let (output, code) = told.trim_end().rsplit_once("exit ").unwrap_or_default();
         if code != self.exit.to_string() {
             return Err(format!("it ends with {code}, not with {}: {output}", self.exit));
         }
+        self.text.iter().try_for_each(|text| check_text(text, output))?;
         match &self.prints {
             Example(Value::Null) => Ok(()),
             prints => {

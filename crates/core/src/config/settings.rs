@@ -65,6 +65,11 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_MAX_LEARNERS", value_name = "N")]
     pub max_learners: Option<usize>,
 
+    /// As a learner, refuse the calls of etcd's API that a learner of etcd refuses, so that its clients go to a
+    /// voter. `bellwether etcd` turns this on
+    #[arg(long, env = "BELLWETHER_STRICT_LEARNER", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub strict_learner: bool,
+
     /// The directory for the data of this node [default: ./bellwether-data/<NODE_ID>]
     #[arg(long, env = "BELLWETHER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

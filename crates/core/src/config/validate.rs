@@ -224,6 +224,7 @@ impl Settings {
             joins: self.joins(),
             autopilot: self.autopilot,
             max_learners: self.max_learners,
+            strict_learner: self.strict_learner,
             advertise_url,
             election: self.election,
             ack: self.ack,

@@ -73,6 +73,9 @@ fn start_storage(
     let World { disk, workers, .. } = world;
     directory.tidy(disk.as_ref())?;
     let Directory { state, mut identity, log, table } = directory;
+    if identity.begun().is_none() {
+        identity.first_format = config.newest_format;
+    }
     if matches!(state, State::Empty) {
         // A log or a table without an identity would be refused.
         identity.save(disk.as_ref())?;
@@ -256,6 +259,8 @@ impl Node {
         let lease = LeaseClock::new(consensus.clone(), store.clone());
         let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
         let story = WriteStory::default();
+        let founding_format = local.identity.lock().founding_format();
+        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
         let writer = Writer {
             consensus: consensus.clone(),
             clocks: clocks.clone(),
@@ -263,11 +268,10 @@ impl Node {
             store: store.clone(),
             tail_bytes: config.memory.tail_bytes as u64,
             story: story.clone(),
+            versions: versions.clone(),
         };
-        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format));
         let queue_bytes = config.memory.queue_bytes;
-        let (writes, batcher) =
-            Writes::new(writer, versions.clone(), health.clone(), metrics.clone(), queue_bytes);
+        let (writes, batcher) = Writes::new(writer, health.clone(), metrics.clone(), queue_bytes);
         let (reads, confirmer) = ClusterReads::new(consensus.clone(), lease.clone(), self.shared.rested);
         self.shared.reads.join(reads.clone());
         let (election, leader) = (config.election, consensus.clone());

@@ -88,6 +88,7 @@ pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::storage::data_dir::has_node;
 pub use self::storage::mvcc::{BackupFile, HashCheck, Restored};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+pub use self::writes::formats::LogFormats;
 
 /// A running node; clones share it.
 #[derive(Clone)]

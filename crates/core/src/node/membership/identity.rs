@@ -33,6 +33,8 @@ pub struct Identity {
     pub etcd: Option<EtcdData>,
     /// The table on disk has reached this entry. `None` if an older version has run here last.
     pub table_index: Option<LogIndex>,
+    /// The newest log format of the version with which this node came to its cluster. 0 if it is not known.
+    pub first_format: u32,
 }
 
 /// How far this directory has come.
@@ -73,6 +75,7 @@ impl Identity {
             alarm: None,
             etcd: None,
             table_index: Some(0),
+            first_format: 0,
         }
     }
 
@@ -101,6 +104,7 @@ impl Identity {
             alarm: stored.alarm.map(Alarm::decode),
             etcd: stored.etcd,
             table_index: stored.table_index,
+            first_format: stored.first_format,
         })
     }
 
@@ -115,6 +119,7 @@ impl Identity {
             alarm: self.alarm.as_ref().map(Alarm::encode),
             etcd: self.etcd.clone(),
             table_index: self.table_index,
+            first_format: self.first_format,
         };
         data_dir::store_identity(disk, &message)
     }
@@ -129,6 +134,11 @@ impl Identity {
             Membership::Agreed(set) | Membership::Begun { origin: Origin::Founder(set), .. } => Some(set),
             _ => None,
         }
+    }
+
+    /// The log format with which this node has founded its cluster, or 0.
+    pub fn founding_format(&self) -> u32 {
+        if self.founders().is_some() { self.first_format } else { 0 }
     }
 
     pub fn begun(&self) -> Option<(ClusterId, MemberId)> {

@@ -70,11 +70,6 @@ impl Session {
         session
     }
 
-    /// Whether writes can have idempotency keys: all members must be able to read them.
-    pub fn idempotency_keys_work(&self) -> bool {
-        self.running().is_some_and(|running| running.writes.idempotency_keys_work())
-    }
-
     /// Adds the session's key to a command, if there is one.
     pub(super) fn with_idempotency_key(&self, command: log::Command) -> log::Command {
         let Some(key) = &self.idempotency_key else { return command };

@@ -9,6 +9,7 @@ use crate::node::health::Alarm;
 use crate::node::membership::changes::MembersChanged;
 use crate::node::peers::Running;
 use crate::node::storage::mvcc::{Ask, KeysHash};
+use crate::node::writes::formats::LogFormats;
 use crate::proto::log::{self, command::Op};
 use crate::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
 
@@ -41,6 +42,11 @@ impl Session {
     /// Whether this node is a learner until an operator promotes it.
     pub fn stays_learner(&self) -> bool {
         self.running().is_some_and(|running| running.consensus.stays_learner())
+    }
+
+    /// `None`: the node has no cluster yet.
+    pub fn log_formats(&self) -> Option<LogFormats> {
+        self.running().map(|running| running.writes.formats())
     }
 
     pub fn stats(&self) -> StoreStats {

@@ -32,8 +32,10 @@ impl Clocks {
     }
 }
 
-/// Encodes the commands of one log entry.
-pub fn encode(commands: Vec<Command>, at: ProposedAt) -> Bytes {
+/// Encodes the commands of one log entry, in the oldest format that has them, but not below `least_format`.
+pub fn encode(commands: Vec<Command>, least_format: u32, at: ProposedAt) -> Bytes {
     let ProposedAt { time_ms, lease_clock_ms } = at;
-    CommandBatch { format: format_of(&commands), time_ms, commands, lease_clock_ms }.encode_to_vec().into()
+    CommandBatch { format: format_of(&commands).max(least_format), time_ms, commands, lease_clock_ms }
+        .encode_to_vec()
+        .into()
 }

@@ -10,8 +10,14 @@
 //! Example: one of three members still runs a version that reads format 3. Puts are written in
 //! format 3 and work. The first change of users needs format 4 and is refused until that member is
 //! upgraded.
+//!
+//! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
+//! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
+//! cluster gets there by a request that explicitly needs the format. A new cluster has no earlier version to go back
+//! to, and uses the format of its founders from its first write on.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
@@ -46,6 +52,24 @@ fn needed_by(command: &Command) -> u32 {
     }
 }
 
+/// The formats of log entries, as one member sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogFormats {
+    /// A version that does not read this format cannot be a member.
+    pub in_use: u32,
+    /// The newest format that all members are known to read.
+    pub read_by_all: u32,
+    /// The newest format of this version.
+    pub newest: u32,
+}
+
+impl LogFormats {
+    /// Whether a client may add idempotency keys that nobody has asked for.
+    pub fn has_idempotency_keys(self) -> bool {
+        self.in_use.min(self.read_by_all) >= WITH_IDEMPOTENCY
+    }
+}
+
 /// The program's version on a member.
 #[derive(Clone, Debug)]
 pub struct Version {
@@ -75,13 +99,15 @@ pub struct Versions {
     /// The newest format of a member that has not reported its version.
     silent_format: u32,
     others: Mutex<BTreeMap<MemberId, Version>>,
+    /// The format with which this node has founded the cluster. 0 if it has not, or once the log has that format.
+    founding_format: AtomicU32,
 }
 
 impl Versions {
     /// `newest_format`: the newest one that this node reads.
-    pub fn new(newest_format: u32, silent_format: u32) -> Self {
+    pub fn new(newest_format: u32, silent_format: u32, founding_format: u32) -> Self {
         let own = Version { name: env!("CARGO_PKG_VERSION").to_owned(), format: newest_format };
-        Self { own, silent_format, others: Mutex::default() }
+        Self { own, silent_format, others: Mutex::default(), founding_format: founding_format.into() }
     }
 
     /// Returns the version of another member. `None`: it has not reported its version since this
@@ -91,6 +117,8 @@ impl Versions {
     }
 
     pub fn note(&self, member: MemberId, version: Version) {
+        // A cluster with an older founder is upgraded like any other.
+        self.founding_format.fetch_min(version.format, Ordering::Relaxed);
         self.others.lock().insert(member, version);
     }
 
@@ -108,9 +136,24 @@ impl Versions {
         self.require_all_read(needed, store, consensus)
     }
 
-    /// Whether all members can read commands with idempotency keys.
-    pub fn idempotency_keys_work(&self, store: &Store, consensus: &Consensus) -> bool {
-        self.require_all_read(WITH_IDEMPOTENCY, store, consensus).is_ok()
+    pub fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
+        let in_use = store.newest_format().max(self.founding_format.load(Ordering::Relaxed)).max(OLDEST);
+        let is_read = |format: &u32| self.require_all_read(*format, store, consensus).is_ok();
+        let read_by_all = (OLDEST..=self.own.format).rev().find(is_read).unwrap_or(OLDEST);
+        LogFormats { in_use, read_by_all, newest: self.own.format }
+    }
+
+    /// The format that the next entry has even if its commands do not need it. So members that join a new cluster
+    /// later learn its format from the log.
+    pub fn least_format(&self, store: &Store, consensus: &Consensus) -> u32 {
+        let founding = self.founding_format.load(Ordering::Relaxed);
+        if founding == 0 || self.require_all_read(founding, store, consensus).is_err() {
+            return OLDEST;
+        }
+        if store.newest_format() >= founding {
+            self.founding_format.store(0, Ordering::Relaxed);
+        }
+        founding
     }
 
     fn require_all_read(&self, needed: u32, store: &Store, consensus: &Consensus) -> Result<()> {

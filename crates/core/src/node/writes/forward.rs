@@ -121,7 +121,7 @@ impl Writes {
     /// never forwarded again: two nodes that each take the other for the leader would send them back
     /// and forth.
     pub async fn submit_forwarded(&self, request: pb::ForwardRequest) -> pb::ForwardReply {
-        let newest = self.versions.own.format;
+        let newest = self.writer.versions.own.format;
         if request.format > newest {
             let why = format!(
                 "the leader reads requests up to format {newest}, and this one has {}: upgrade the leader",

@@ -32,7 +32,7 @@ use crate::proto::log::precondition::Is;
 use crate::proto::log::{Caller, Command, caller, command};
 use crate::types::{Ack, LogId, MemberName, Role};
 
-use self::formats::Versions;
+use self::formats::LogFormats;
 use self::queue::WriteQueue;
 use self::request::{WriteRequest, WritesDone};
 
@@ -43,7 +43,6 @@ pub use self::writer::Writer;
 pub struct Writes {
     queue: WriteQueue,
     writer: Writer,
-    versions: Arc<Versions>,
     health: Arc<Health>,
     metrics: Arc<Metrics>,
 }
@@ -53,13 +52,12 @@ impl Writes {
     /// `queue_bytes`.
     pub fn new(
         writer: Writer,
-        versions: Arc<Versions>,
         health: Arc<Health>,
         metrics: Arc<Metrics>,
         queue_bytes: usize,
     ) -> (Arc<Self>, impl Future<Output = ()> + Send + 'static) {
         let (queue, batches) = WriteQueue::new(writer.clone(), queue_bytes);
-        (Arc::new(Self { queue, writer, versions, health, metrics }), batches)
+        (Arc::new(Self { queue, writer, health, metrics }), batches)
     }
 
     /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node
@@ -105,9 +103,8 @@ impl Writes {
         self.replicate(WriteRequest { commands: vec![command], options }).await.map(drop)
     }
 
-    /// Whether all members can read commands with idempotency keys.
-    pub fn idempotency_keys_work(&self) -> bool {
-        self.versions.idempotency_keys_work(&self.writer.store, &self.writer.consensus)
+    pub fn formats(&self) -> LogFormats {
+        self.writer.versions.formats(&self.writer.store, &self.writer.consensus)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -155,7 +152,7 @@ impl Writes {
 
     /// Refuses writes that cannot succeed. They have changed nothing.
     fn check_writable(&self, request: &WriteRequest) -> Result<()> {
-        let Writer { consensus, store, .. } = &self.writer;
+        let Writer { consensus, store, versions, .. } = &self.writer;
         if self.health.is_draining() {
             return Err(Error::Stopping);
         }
@@ -164,12 +161,12 @@ impl Writes {
             return match reported.leader {
                 // The leader makes the other checks. An older one could not give the reason.
                 Some(_) if request.options.forward => {
-                    self.versions.require_readable_by_all(&request.commands, store, consensus)
+                    versions.require_readable_by_all(&request.commands, store, consensus)
                 }
                 _ => Err(not_leader(consensus)),
             };
         }
-        self.versions.require_readable_by_all(&request.commands, store, consensus)?;
+        versions.require_readable_by_all(&request.commands, store, consensus)?;
         if self.health.has_no_space() && request.grows() {
             return Err(Error::DiskFull);
         }

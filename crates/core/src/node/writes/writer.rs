@@ -17,6 +17,7 @@ use crate::proto::log::Command;
 use crate::types::{Ack, LogId, MemberId, MemberName, Role};
 
 use super::batch::{Clocks, encode};
+use super::formats::Versions;
 use super::forward;
 use super::queue::{Admission, Queued, RETRY_AFTER};
 use super::request::{WriteKind, WriteOptions, WriteRequest, WritesDone};
@@ -32,6 +33,7 @@ pub struct Writer {
     /// Above this size of the store's tail, the disk is too slow, and writes wait.
     pub tail_bytes: u64,
     pub story: WriteStory,
+    pub versions: Arc<Versions>,
 }
 
 /// A client or member that waits for its part of a batch.
@@ -120,7 +122,8 @@ impl Writer {
     async fn propose(&self, batch: Vec<Queued>) {
         let (commands, mut waiters) = split(batch);
         let texts = self.story.texts(&commands);
-        let encoded = encode(commands, self.clocks.now());
+        let least_format = self.versions.least_format(&self.store, &self.consensus);
+        let encoded = encode(commands, least_format, self.clocks.now());
         let early = waiters.iter().any(|waiter| waiter.answered_early);
         let (slot, persisted) = early.then(PersistedSlot::new).unzip();
         let proposal = match self.consensus.propose(encoded, slot).await {

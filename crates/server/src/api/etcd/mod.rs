@@ -252,10 +252,11 @@ impl Api {
         self.identified(surfaces::call_of(&head.extensions), head.head()).await
     }
 
-    /// Refuses a request if this member is a learner. etcd's clients then ask another member. A new member
+    /// Refuses a request if this member is a strict learner. etcd's clients then ask another member. A new member
     /// that will vote by itself answers like a voter.
     fn refuse_as_learner(&self) -> Result<()> {
-        if self.session.stays_learner() { Err(Refused::NotForLearner) } else { Ok(()) }
+        let refuses = self.session.config().strict_learner && self.session.stays_learner();
+        if refuses { Err(Refused::NotForLearner) } else { Ok(()) }
     }
 
     /// Refuses a call that requires a leader if this member has known no leader for some time. An election

@@ -25,13 +25,31 @@ pub async fn read(
     read_within(BODY_TIMEOUT, headers, body, bodies).await
 }
 
+/// Whether a `Content-Encoding` leaves the body as it is. Many clients name their charset there by mistake.
+fn is_plain(codings: &HeaderValue) -> bool {
+    const PLAIN: [&str; 11] = [
+        "",
+        "identity",
+        "none",
+        "utf-8",
+        "utf8",
+        "us-ascii",
+        "ascii",
+        "iso-8859-1",
+        "binary",
+        "7bit",
+        "8bit",
+    ];
+    let is_plain = |coding: &str| PLAIN.iter().any(|plain| coding.trim().eq_ignore_ascii_case(plain));
+    codings.to_str().is_ok_and(|codings| codings.split(',').all(is_plain))
+}
+
 async fn read_within(
     timeout: Duration,
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,
 ) -> Result<(Bytes, Share), ApiError> {
-    let is_plain = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"identity");
     if !headers.get_all(header::CONTENT_ENCODING).iter().all(is_plain) {
         return Err(ApiError::compressed());
     }
@@ -119,9 +137,13 @@ mod tests {
     async fn only_plain_bodies_are_read() {
         let coded =
             |coding| HeaderMap::from_iter([(header::CONTENT_ENCODING, HeaderValue::from_static(coding))]);
-        assert!(read(&coded("Identity"), Body::from("1"), &room()).await.is_ok());
-        let compressed = read(&coded("gzip"), Body::from("1"), &room()).await;
-        assert_eq!(refusal(compressed), StatusCode::UNSUPPORTED_MEDIA_TYPE);
+        for plain in ["Identity", "utf-8", "UTF8", "", "identity, us-ascii"] {
+            assert!(read(&coded(plain), Body::from("1"), &room()).await.is_ok(), "{plain}");
+        }
+        for coding in ["gzip", "utf-8, gzip", "base64"] {
+            let compressed = read(&coded(coding), Body::from("1"), &room()).await;
+            assert_eq!(refusal(compressed), StatusCode::UNSUPPORTED_MEDIA_TYPE, "{coding}");
+        }
     }
 
     #[tokio::test]

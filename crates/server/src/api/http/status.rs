@@ -12,7 +12,7 @@ use super::members::MemberReply;
 use super::{query, reply, value};
 use crate::api::surfaces::Route;
 use crate::node::session::ops::StoreStats;
-use crate::node::{Session, Status};
+use crate::node::{LogFormats, Session, Status};
 use crate::types::{LogIndex, Revision};
 
 /// Keys in a reply without `limit`: as many as a terminal shows at a glance.
@@ -46,10 +46,31 @@ pub struct StatusReply<'a> {
     disk_bytes: u64,
     /// `null` if the operating system does not say.
     free_disk_bytes: Option<u64>,
-    /// Whether writes can have an `Idempotency-Key`.
+    /// Whether the cluster uses `Idempotency-Key`, so that a client may add one to every write.
     idempotency_keys: bool,
     /// The silence after which this node gives up its leader. Unless it is set, it includes the round trip.
     election_timeout_ms: u64,
+    /// `null` until the node has a cluster.
+    log_format: Option<LogFormatReply>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct LogFormatReply {
+    /// A version that does not read this format cannot be a member.
+    in_use: u32,
+    /// The newest format that all members are known to read.
+    read_by_all: u32,
+    /// The newest format of this node's version.
+    newest: u32,
+    /// Whether the cluster can still go back to a version without the newest format.
+    rollback_possible: bool,
+}
+
+impl From<LogFormats> for LogFormatReply {
+    fn from(LogFormats { in_use, read_by_all, newest }: LogFormats) -> Self {
+        Self { in_use, read_by_all, newest, rollback_possible: in_use < newest }
+    }
 }
 
 /// The resources that a node uses, and the disk space that it has left.
@@ -71,8 +92,10 @@ pub fn get(session: &Session, parts: &Parts) -> ApiResult {
         free_disk_bytes: session.free_disk_bytes(),
     };
     let status = session.status();
-    let idempotency_keys = session.idempotency_keys_work();
-    let reply = StatusReply { idempotency_keys, ..status_reply(&status, &stats, usage, keys) };
+    let formats = session.log_formats();
+    let (idempotency_keys, log_format) =
+        (formats.is_some_and(LogFormats::has_idempotency_keys), formats.map(Into::into));
+    let reply = StatusReply { idempotency_keys, log_format, ..status_reply(&status, &stats, usage, keys) };
     Ok(reply::json(StatusCode::OK, &if session.is_trusted() { reply } else { reply.without_members() }))
 }
 
@@ -116,6 +139,7 @@ fn status_reply<'a>(
         free_disk_bytes: usage.free_disk_bytes,
         idempotency_keys: false,
         election_timeout_ms: status.election_timeout.as_millis() as u64,
+        log_format: None,
     }
 }
 

@@ -127,7 +127,7 @@ impl StateComparer {
     /// Proposes a mark. Returns when this node has compared its state at that mark.
     async fn one_mark(&self) -> Result<(), ProposeError> {
         let mark = command::Op::StateCheck(StateCheck { leader: self.consensus.me().0 });
-        let encoded = batch::encode(vec![Command::from(mark)], self.clocks.now());
+        let encoded = batch::encode(vec![Command::from(mark)], 0, self.clocks.now());
         let (at, _) = self.consensus.propose(encoded, None).await?.outcome().await?;
         let mut compared = self.checks.compared.subscribe();
         // An error means that the node is stopping.

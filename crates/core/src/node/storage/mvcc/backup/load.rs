@@ -280,6 +280,8 @@ impl<R: ReadAt> BackupFile<R> {
             membership: AppliedMembership { at: Some(first), bytes: membership },
             users,
             was_compacted: compacted > 0,
+            // A new cluster has no earlier version to go back to.
+            format: crate::proto::BATCH_FORMAT,
             ..AppliedState::default()
         };
         Ok(Meta::new(&applied, begins_at, compacted, Sweep::default(), 0).in_new_table())
