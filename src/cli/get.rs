@@ -118,7 +118,8 @@ mod tests {
     use super::*;
 
     fn text(value: Value, format: Format) -> String {
-        let entry = Entry { value, revision: Some(2), store_revision: None, lease: None };
+        let entry =
+            Entry { value, revision: Some(2), mod_revision: Some(2), store_revision: None, lease: None };
         String::from_utf8(shown("a\"b", &entry, format)).expect("text")
     }
 

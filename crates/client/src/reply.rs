@@ -17,6 +17,8 @@ pub struct Entry {
     pub value: Value,
     /// The revision of the key's last write (`ETag`). [`crate::Condition::IfMatch`] takes this number.
     pub revision: Option<u64>,
+    /// The same as `revision`, under the name that it had in the first versions.
+    pub mod_revision: Option<u64>,
     /// The revision that the answering node had applied (`X-Bellwether-Revision`).
     pub store_revision: Option<u64>,
     /// The key is deleted when this lease ends. `None` also for a raw read.
@@ -282,6 +284,7 @@ pub(crate) fn entry(response: &Response<Bytes>) -> Result<Entry, Error> {
     Ok(Entry {
         value,
         revision: header_number(headers, "etag"),
+        mod_revision: header_number(headers, "etag"),
         store_revision: header_number(headers, "x-bellwether-revision"),
         lease,
     })

@@ -205,6 +205,7 @@ async fn a_read_goes_on_to_the_next_node_whatever_happened_to_the_first() {
         let options = ReadOptions { timeout: Duration::from_secs(2), ..Default::default() };
         let entry = client.get("k", &options).await.expect("read").expect("there");
         assert_eq!((entry.value, entry.revision), (Value::Json("1.00".to_owned()), Some(7)));
+        assert_eq!(entry.mod_revision, Some(7));
         client.get("k", &options).await.expect("read");
         assert_eq!((bad.count("GET"), good.count("GET")), (1, 2), "the node that answered is kept");
     }
