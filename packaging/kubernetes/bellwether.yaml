@@ -1,6 +1,6 @@
 # Three nodes in Kubernetes. Clients use http://bellwether:4000.
 #
-#   docker build -t bellwether:0.2.0 .    # and push the image to where the cluster finds it
+#   docker build -t bellwether:0.3.0 .    # and push the image to where the cluster finds it
 #   kubectl create secret generic bellwether --from-literal=cluster="$(openssl rand -base64 32)"
 #   kubectl apply -f packaging/kubernetes/bellwether.yaml
 #
@@ -73,7 +73,7 @@ spec:
                 labelSelector: {matchLabels: {app: bellwether}}
       containers:
         - name: bellwether
-          image: bellwether:0.2.0
+          image: bellwether:0.3.0
           ports: [{name: client, containerPort: 4000}, {name: health, containerPort: 4001}]
           # The node fits its caches to the limit. It needs at least 64Mi.
           resources:
