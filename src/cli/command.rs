@@ -122,6 +122,8 @@ struct Running {
     is_paused: bool,
     /// The command was sent SIGTERM. Many programs take a second one as the order to skip their cleanup.
     is_terminated: bool,
+    /// The command was sent any signal that asks it to end.
+    is_asked_to_end: bool,
 }
 
 impl Running {
@@ -172,6 +174,7 @@ impl Running {
             needs_terminal,
             is_paused: false,
             is_terminated: false,
+            is_asked_to_end: false,
         };
         if needs_terminal {
             running.resume();
@@ -240,6 +243,8 @@ impl Running {
         // A paused process gets a signal only after it continues.
         self.signal(Signal::CONT);
         self.is_terminated |= signal == Signal::TERM;
+        // Many daemons take SIGHUP as the order to reload.
+        self.is_asked_to_end |= signal != Signal::HUP;
     }
 
     /// Ends all processes of the command.
@@ -247,15 +252,21 @@ impl Running {
         if !self.is_terminated {
             self.ask_to_end(Signal::TERM);
         }
+        let mut groups = self.guard.as_ref().map(Guard::groups).unwrap_or_default();
+        groups.retain(|group| *group != self.group);
+        signal_all(&groups, Signal::TERM);
+        signal_all(&groups, Signal::CONT);
+        groups.push(self.group);
+
         let all_ended = async {
             // An error means that the process is gone.
             let _ = self.child.wait().await;
-            while test_kill_process_group(self.group).is_ok() {
+            while groups.iter().any(|group| test_kill_process_group(*group).is_ok()) {
                 sleep(LOOK_AGAIN).await;
             }
         };
         if timeout(grace, all_ended).await.is_err() {
-            self.signal(Signal::KILL);
+            signal_all(&groups, Signal::KILL);
             let _ = self.child.wait().await;
         }
     }
@@ -264,20 +275,31 @@ impl Running {
     async fn after_exit(&mut self, status: io::Result<ExitStatus>, grace: Duration) -> Result<u8, Failure> {
         let had_terminal = self.take_terminal();
         let status = status.map_err(|error| Failure::error(format!("{} is lost: {error}", self.program)))?;
-        let Some(signal) = status.signal() else {
-            return Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX));
-        };
+        let own_code = || status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX);
+        let code = status.signal().map_or_else(own_code, signals::exit_code);
+        // A script that traps Ctrl-C exits with the code that the signal would have given it.
+        let is_interrupted = had_terminal && code == signals::exit_code(Signal::INT.as_raw());
+        if status.signal().is_none() && !self.is_asked_to_end && !is_interrupted {
+            return Ok(code);
+        }
 
-        // A killed script leaves its children behind, and they must not outlive the lock.
+        // A script that was told to end leaves its children behind, and they must not outlive the lock.
         self.end_all(grace).await;
         if let (true, Some(terminal)) = (had_terminal, &self.terminal) {
             terminal.restore_modes();
-            // Ctrl-C has reached only the command, but is also meant for a script around this process.
-            if signal == Signal::INT.as_raw() {
-                let _ = kill_current_process_group(Signal::INT);
-            }
         }
-        Ok(signals::exit_code(signal))
+        // Ctrl-C has reached only the command, but is also meant for a script around this process.
+        if is_interrupted {
+            let _ = kill_current_process_group(Signal::INT);
+        }
+        Ok(code)
+    }
+}
+
+fn signal_all(groups: &[Pid], signal: Signal) {
+    for group in groups {
+        // A failure means that the group has just ended.
+        let _ = kill_process_group(*group, signal);
     }
 }
 
@@ -317,6 +339,17 @@ mod tests {
     /// The shell ends at once, but the process that it has started ignores SIGTERM.
     #[tokio::test]
     async fn all_processes_of_a_stopped_command_end() {
+        leaves_nothing_behind("(trap '' TERM; echo on; exec sleep 600)").await;
+    }
+
+    /// `timeout` makes a process group of its own.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn processes_in_another_group_end_too() {
+        leaves_nothing_behind("timeout 600 sh -c 'echo on; exec sleep 600'").await;
+    }
+
+    async fn leaves_nothing_behind(child: &str) {
         let dir = tempfile::tempdir().expect("a directory");
         let pipe = dir.path().join("pipe");
         mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).expect("a pipe");
@@ -328,7 +361,7 @@ mod tests {
             }
             Error::Lost { why: String::new() }
         };
-        let script = format!("(trap '' TERM; echo on; exec sleep 600) > '{}' & wait", pipe.display());
+        let script = format!("{child} > '{}' & wait", pipe.display());
         let stopped = end(&script, started, Duration::from_millis(300)).await;
         assert!(matches!(stopped, End::Stopped(_)));
         let ended = tokio::time::timeout(Duration::from_secs(30), output.read(&mut [0; 8])).await;

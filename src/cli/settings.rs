@@ -19,16 +19,13 @@ pub fn serve_command(written: &WrittenSettings, data_dir: &Path) -> String {
     let flag = |(name, value): (&str, &OsStr)| {
         // Switches take their value only after `=`, and any other value may begin with a dash.
         let is_path = ["data-dir", "config"].contains(&name) && !value.as_encoded_bytes().starts_with(b"-");
-        format!(" --{name}{}{}", if is_path { ' ' } else { '=' }, shell_word(value))
+        format!(
+            " --{name}{}{}",
+            if is_path { ' ' } else { '=' },
+            super::output::shell::word(&value.to_string_lossy())
+        )
     };
     let others = written.as_flags().filter(|(name, _)| *name != "data-dir");
     let flags: String = [("data-dir", data_dir.as_os_str())].into_iter().chain(others).map(flag).collect();
     format!("bellwether serve{flags}")
-}
-
-fn shell_word(text: &OsStr) -> String {
-    let text = text.to_string_lossy();
-    let is_plain =
-        !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,@".contains(c));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::endpoints::{self, Call, Endpoints};
-use super::target::{Target, directory_of};
+use super::target::{Target, directory_of, is_writable};
 use super::{Failure, cannot, etcd_data, output, settings, stopped};
 use crate::config::{Config, WrittenSettings};
 use crate::env::World;
@@ -291,7 +291,8 @@ async fn save_stopped(dirs: &[PathBuf], path: &Path) -> Result<String, Failure> 
     let (_, config) = WrittenSettings::default().resolve().map_err(Failure::usage)?;
     let (target, name) = (Target::open(path).map_err(cannot("write to", name_of(path)))?, name_of(path));
     // The disk of the backup needs room for the data anyway.
-    let temporary = if target.is_file() { directory_of(path).to_owned() } else { std::env::temp_dir() };
+    let is_beside = target.is_file() && is_writable(directory_of(path));
+    let temporary = if is_beside { directory_of(path).to_owned() } else { std::env::temp_dir() };
     let nodes = stopped::read(dirs, &temporary, &config).await?;
     let Some((dir, node)) = nodes.last() else { return Err(Failure::usage("--data-dir names no directory")) };
     write_to(target.file(), path, async |out| stopped::write_backup((dir, node), out, name).await).await?;
@@ -311,7 +312,8 @@ fn open(path: &Path, check: &Check) -> Result<BackupFile<File>, Failure> {
         if !is_compressed {
             return Ok(file);
         }
-        let mut plain = tempfile::tempfile_in(directory_of(path))?;
+        // Backups are often mounted read-only.
+        let mut plain = tempfile::tempfile_in(directory_of(path)).or_else(|_| tempfile::tempfile())?;
         zstd::stream::copy_decode(io::BufReader::new(file), &mut plain)?;
         Ok::<_, io::Error>(plain)
     };

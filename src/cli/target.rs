@@ -35,8 +35,13 @@ impl Target {
     /// A file that exists keeps its owner and its permissions.
     pub fn open(path: &Path) -> io::Result<Self> {
         // A shell may have redirected standard output to a file, which is not ours to replace.
-        if path == Path::new("-") || path == Path::new("/dev/stdout") {
-            return Ok(Self::Stream(File::from(io::stdout().as_fd().try_clone_to_owned()?)));
+        let descriptor = if path == Path::new("-") { Some(1) } else { descriptor(path) };
+        if let Some(number) = descriptor {
+            return Ok(Self::Stream(match number {
+                1 => io::stdout().as_fd().try_clone_to_owned()?.into(),
+                2 => io::stderr().as_fd().try_clone_to_owned()?.into(),
+                _ => File::options().append(true).open(path)?,
+            }));
         }
         if fs::metadata(path).is_ok_and(|known| !known.is_file()) {
             return Ok(Self::Stream(File::options().write(true).open(path)?));
@@ -76,6 +81,9 @@ impl Target {
                         _ => of_file,
                     })?;
                 Ok(Self::InPlace { file: nameless()?, old })
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(io::Error::new(ErrorKind::NotFound, format!("there is no directory {}", dir.display())))
             }
             Err(error) => Err(error),
         }
@@ -143,6 +151,18 @@ fn nameless() -> io::Result<File> {
     let file =
         file.or_else(|_| Ok(rustix::fs::memfd_create("bellwether", rustix::fs::MemfdFlags::CLOEXEC)?.into()));
     file
+}
+
+/// The number of the open file that the path names, such as 1 for `/dev/stdout`, `/dev/fd/1` and links to them.
+fn descriptor(path: &Path) -> Option<u32> {
+    let own = fs::canonicalize("/dev/fd").ok();
+    let follow = |path: &PathBuf| Some(directory_of(path).join(fs::read_link(path).ok()?));
+    std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).find_map(|path| {
+        let is_own = own.is_some() && fs::canonicalize(directory_of(&path)).ok() == own;
+        // A container may have no /proc, to which this link leads.
+        let number = if path == Path::new("/dev/stdout") { Some(1) } else { None };
+        number.or(path.file_name()?.to_str()?.parse().ok().filter(|_| is_own))
+    })
 }
 
 /// The file behind all links, which need not exist yet. That file is replaced, and the links stay.
@@ -216,6 +236,22 @@ mod tests {
         second.finish().expect("named");
         assert!(east.exists() && west.exists());
         assert_eq!(fs::read_dir(dir.path()).expect("readable").count(), 2);
+    }
+
+    #[test]
+    fn a_file_that_the_shell_has_opened_is_appended_to_under_any_name() {
+        use std::os::fd::AsRawFd;
+
+        let dir = tempfile::tempdir().expect("a directory");
+        let (log, link) = (dir.path().join("log"), dir.path().join("link"));
+        fs::write(&log, "head ").expect("written");
+        let opened = File::options().append(true).open(&log).expect("a file");
+        std::os::unix::fs::symlink(format!("/dev/fd/{}", opened.as_raw_fd()), &link).expect("a link");
+        Target::open(&link).and_then(|target| target.write(b"export")).expect("written");
+        assert_eq!(fs::read(&log).expect("readable"), b"head export");
+        let numbers =
+            ["/dev/stdout", "/dev/stderr", "/dev/fd/1", "1"].map(|path| descriptor(Path::new(path)));
+        assert_eq!(numbers, [Some(1), Some(2), Some(1), None]);
     }
 
     #[test]

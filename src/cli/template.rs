@@ -27,7 +27,7 @@ Examples:
   bellwether template app.conf.tmpl                                           print the result
   bellwether template app.conf.tmpl --output-file app.conf --watch -- nginx -s reload
 
-Templates are written as for Jinja:
+Templates are written for MiniJinja, which has the syntax of Jinja and most of its filters:
   port = {{ get(\"config/port\", 8080) }}
   {% for server in list(\"servers/\") %}
   server {{ server.name }} {{ server.value.address }};

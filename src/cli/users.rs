@@ -162,7 +162,7 @@ fn change(endpoints: &Endpoints, path: &str, body: &Value, done: &str) -> Result
 /// Prints the strings of a field, one per line. An answer leaves out a field that is empty.
 fn print_all(answer: &Value, field: &str) -> Result<(), Failure> {
     let mut all = answer[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-    all.try_for_each(output::data)
+    all.try_for_each(|name| output::line(output::cell(name)))
 }
 
 /// Reads a new password. A user who types the password must enter it twice.

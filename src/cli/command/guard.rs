@@ -3,23 +3,31 @@
 //! The guard is a shell that reads a pipe, whose other end only this process has. However this process ends, the
 //! kernel closes the pipe, and the guard then ends the command's process group.
 //!
-//! This process learns the number of that group only when the command already runs. If it dies before it has told
-//! the guard, the guard finds the command by a variable in its environment, on systems with `/proc`.
+//! Programs such as `timeout` make groups of their own, and this process may die before it has told the guard of
+//! the first one. So the guard also finds the command's processes by a variable in their environment, on systems
+//! with `/proc`.
 
+use std::fs;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustix::process::Pid;
+use rustix::process::{Pid, getpgid};
 
 /// The longest time between SIGTERM and SIGKILL. Much later, the number of the group may belong to another one.
 const MAX_GRACE: Duration = Duration::from_secs(10);
 const VARIABLE: &str = "_BELLWETHER_GUARD";
 
 const SCRIPT: &str = r#"trap '' HUP INT TERM
-read -r groups || groups=$(grep -lF "$2" /proc/[0-9]*/environ | cut -d / -f 3)
+read -r first
 read -r nothing
+groups=$({
+    echo "$first"
+    for file in $(grep -lF "$2" /proc/[0-9]*/environ); do
+        sed 's/.*) . [0-9]* \([0-9]*\) .*/\1/' "${file%environ}stat"
+    done
+} | sort -u)
 send() { for group in $groups; do kill -s "$1" -- "-$group"; done; }
 send TERM
 send CONT
@@ -48,6 +56,21 @@ impl Guard {
     /// The variable that the command must have.
     pub fn variable(&self) -> (&'static str, &str) {
         (VARIABLE, &self.mark)
+    }
+
+    /// The groups of all processes that the command has started, as far as the system tells.
+    pub fn groups(&self) -> Vec<Pid> {
+        let group = |process: fs::DirEntry| {
+            let id = Pid::from_raw(process.file_name().to_str()?.parse().ok()?)?;
+            let variables = fs::read(process.path().join("environ")).ok()?;
+            let is_marked = String::from_utf8_lossy(&variables).contains(&self.mark);
+            getpgid(Some(id)).ok().filter(|_| is_marked)
+        };
+        let mut groups: Vec<Pid> =
+            fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(group).collect();
+        groups.sort_by_key(|group| group.as_raw_nonzero());
+        groups.dedup();
+        groups
     }
 
     pub fn watch(&mut self, group: Pid) {

@@ -58,7 +58,10 @@ pub fn recognize() {
 pub fn can_insert(name: &str) -> bool {
     let is_quoted = IS_QUOTED.load(Ordering::Relaxed);
     // Line ends separate the candidates, a terminal would obey other control characters, and `-` begins a flag.
-    !name.contains(char::is_control) && !name.starts_with('-') && (is_quoted || name.chars().all(is_plain))
+    // zsh and fish insert a leading `~` or `=` as it is, and then expand it to a path.
+    !name.contains(char::is_control)
+        && !name.starts_with(['-', '~', '='])
+        && (is_quoted || name.chars().all(is_plain))
 }
 
 fn is_plain(c: char) -> bool {

@@ -78,8 +78,8 @@ impl Losses {
             let keys = format!("{}, such as {:?}", output::keys(*count), output::excerpt(first));
             match loss {
                 Loss::Refused => format!(
-                    "an import will refuse this file because of {keys}: a name or a value is too long, or is not \
-                     text. `bellwether snapshot save` keeps everything"
+                    "an import will refuse this file because of {keys}: a name or a value is too long, is not \
+                     text, or has a field twice. `bellwether snapshot save` keeps everything"
                 ),
                 Loss::Name => format!("an import will not restore the names of {keys}. {EXACT} them"),
                 Loss::Split => format!(

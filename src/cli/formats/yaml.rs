@@ -84,6 +84,10 @@ pub fn to_json(text: &str) -> Result<(String, Lines), String> {
             (Event::Scalar(name, ScalarStyle::Plain, ..), Some(_)) if name.starts_with('\u{a0}') => {
                 Err(json::NO_BREAK_SPACE.to_owned())
             }
+            (Event::Scalar(name, ScalarStyle::Plain, ..), Some(_)) if name == "<<" => {
+                Err("merge keys are not supported; repeat the fields, or write \"<<\" for that name"
+                    .to_owned())
+            }
             (Event::Scalar(name, style, _, tag), Some(names)) => {
                 scalar(&name, style, tag.as_deref()).map_err(|why| at_line(&why))?;
                 if let Some(first) = names.insert(name.to_string(), line) {
@@ -218,6 +222,13 @@ mod tests {
 
     fn to_json(text: &str) -> Result<String, String> {
         super::to_json(text).map(|(json, _)| json)
+    }
+
+    #[test]
+    fn a_merge_key_is_refused_and_its_quoted_name_is_not() {
+        let why = to_json("c:\n  <<: {b: 1}\n").err().expect("refused");
+        assert!(why.starts_with("line 2: merge keys"), "{why}");
+        assert!(to_json("\"<<\": 1\n").is_ok());
     }
 
     #[test]

@@ -161,9 +161,13 @@ impl Hints {
 pub fn what_to_try(leader: (&str, u16), follower: Option<(&str, u16)>, hints: &Hints) -> String {
     let (name, port) = leader;
     let other = follower.unwrap_or(leader);
-    let dir = hints.data_dir.as_ref().map(|dir| format!(" --data-dir {dir}")).unwrap_or_default();
+    let dir = hints
+        .data_dir
+        .as_ref()
+        .map(|dir| format!(" {}", output::shell::flag("--data-dir", dir)))
+        .unwrap_or_default();
     let scheme = hints.scheme();
-    let (curl, etcdctl) = match &hints.ca {
+    let (curl, etcdctl) = match hints.ca.as_deref().map(output::shell::word) {
         None => ("curl".to_owned(), String::new()),
         Some(ca) => (
             format!("curl --cacert {ca}"),

@@ -32,7 +32,7 @@ async fn user() -> User {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_ends_with_its_killed_supervisor() {
     let user = user().await;
-    user.write("stubborn", "trap '' TERM; sleep 600 & echo began; wait");
+    user.write("stubborn", "trap '' TERM; sleep 600 & timeout 600 sh -c 'echo began; exec sleep 600'; wait");
     let kill = async |supervisor: &str| {
         let mut child = user.start(&format!("exec {supervisor} sh stubborn"));
         let mut output = lines(&mut child);
@@ -41,6 +41,26 @@ async fn a_command_ends_with_its_killed_supervisor() {
         assert!(matches!(timeout(PATIENCE, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
     };
     futures::future::join_all(SUPERVISORS.map(kill)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_children_of_a_script_that_traps_sigterm_end_before_the_supervisor() {
+    let user = user().await;
+    user.write("tidy", "trap 'exit 1' TERM; (trap '' TERM; echo began; exec sleep 600) & wait");
+    let terminate = async |supervisor: &str| {
+        let mut child = user.start(&format!("exec {supervisor} sh tidy"));
+        let mut output = lines(&mut child);
+        assert_eq!(next(&mut output).await, "began");
+        signal(&child, Signal::TERM);
+        assert!(matches!(timeout(PATIENCE, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
+    };
+    futures::future::join_all(SUPERVISORS.map(terminate)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nohup_protects_the_supervisor_and_its_command() {
+    let script = "nohup bellwether lock a -- sh -c 'kill -HUP $PPID; sleep 0.5; echo survived'";
+    assert_eq!(user().await.done(script).await.out, "survived\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
