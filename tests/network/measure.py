@@ -161,7 +161,7 @@ def main():
     parser.add_argument("--steps", nargs="+", choices=steps, default=list(steps))
     parser.add_argument("--round-trips", nargs="+", type=int, default=[1, 40, 150, 300], metavar="MS")
     parser.add_argument("--seconds", type=int, default=300, help="the duration of the step stability")
-    parser.add_argument("--megabytes", type=int, default=100, help="the data of the step wipe")
+    parser.add_argument("--megabytes", type=int, default=150, help="the data of the step wipe")
     parser.add_argument("--rate", type=float, default=2.5, help="the bandwidth of the step wipe, in MB/s")
     arguments = parser.parse_args()
     for step in arguments.steps:

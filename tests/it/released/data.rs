@@ -72,7 +72,11 @@ pub async fn wrong_replies(cluster: &Cluster, questions: &[Question]) -> String 
     let mut wrong = Vec::new();
     for (i, question) in (0..cluster.len()).flat_map(|i| questions.iter().map(move |question| (i, question)))
     {
-        let reply = cluster.ask(i, question.request()).await;
+        // The founder of a takeover opens its port a second time before it is ready.
+        let reply = match cluster.send(i, question.request()).await {
+            Ok(reply) => reply,
+            Err(failure) => return format!("{} does not answer: {failure}", cluster.name(i)),
+        };
         let found: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
         if reply.status != question.status || !has_all(&question.reply, &found) {
             let Question { ask, body, status, reply: expected, .. } = question;

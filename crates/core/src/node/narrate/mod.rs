@@ -258,7 +258,8 @@ impl Story<'_> {
         let before = if self.last.leads { &self.last.missing[..] } else { &[] };
         let now = &self.now.missing;
         let lost: Vec<MemberId> = now.iter().copied().filter(|id| !before.contains(id)).collect();
-        let back: Vec<MemberId> = before.iter().copied().filter(|id| !now.contains(id)).collect();
+        let is_back = |id: &MemberId| !now.contains(id) && self.view.member(*id).is_some();
+        let back: Vec<MemberId> = before.iter().copied().filter(is_back).collect();
         let lost = (!lost.is_empty()).then(|| {
             let answer = if lost.len() == 1 { "it does not answer" } else { "they do not answer" };
             format!("Lost {}: {answer}", self.names(lost))
