@@ -55,7 +55,7 @@ impl Client {
         Ok(self.whole_status_of(endpoint).await?.log_format)
     }
 
-    /// The same as the leader sees it.
+    /// The log formats as the leader sees them.
     pub async fn log_format(&self) -> Result<Option<LogFormat>, Error> {
         self.log_format_of(&self.find_leader().await?.node).await
     }

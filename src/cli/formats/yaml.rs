@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_merge_key_is_refused_and_its_quoted_name_is_not() {
-        let why = to_json("c:\n  <<: {b: 1}\n").err().expect("refused");
+        let why = to_json("c:\n  <<: {b: 1}\n").map(drop).expect_err("refused");
         assert!(why.starts_with("line 2: merge keys"), "{why}");
         assert!(to_json("\"<<\": 1\n").is_ok());
     }

@@ -234,7 +234,7 @@ impl Node {
         {
             tracing::warn!(%error, "cannot record how far the table has come");
         }
-        // Who drains has closed its port by now. A run that never recovered has less than an earlier one may
+        // A draining node has already closed its port. A run that never recovered has less than an earlier one may
         // have shown.
         if self.shared.health.is_draining()
             && self.shared.reads.has_recovered()

@@ -75,7 +75,7 @@ pub enum State {
     Unreadable(io::Error),
 }
 
-/// What a directory holds. The files are as they were.
+/// The contents of a directory. The files are as they were.
 pub struct Directory {
     pub state: State,
     /// A new one, which is not on disk yet, if the directory has none.

@@ -46,7 +46,7 @@ pub struct Survivor {
     pub can_start: bool,
     /// Whether entries before `last` are missing. Then the cluster never had this state.
     pub has_gaps: bool,
-    /// What is wrong with the directory, and which data may be missing therefore.
+    /// The fault of the directory, and the data that may therefore be missing.
     pub flaws: Vec<String>,
     store: Store,
     workers: Workers,

@@ -163,7 +163,7 @@ impl Driver {
         if view.alone && self.campaigned.is_none() {
             return Duration::ZERO;
         }
-        // The lease protects a leader, so there is none after a start or during a quick election.
+        // The lease protects a leader, so it does not apply after a start or during a quick election.
         let has_leader = view.vote.committed && self.last_leader.is_some();
         let protected = if has_leader || wait > timing.lease() { wait } else { Duration::ZERO };
         // A campaign that has failed starts the random wait again.
