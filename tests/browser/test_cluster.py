@@ -71,5 +71,8 @@ def test_a_leader_without_a_majority_is_called_that(page, cluster):
 
 def test_a_ring_runs_out_while_a_member_hears_no_leader(page, cluster):
     page.goto(cluster.url)
-    choose(page, cluster.leader(), "Pause")
+    leader = cluster.leader()
+    # Without a majority the ring stays empty. Otherwise an election may refill it between two looks.
+    choose(page, max(name for name in cluster.states() if name != leader), "Pause")
+    choose(page, leader, "Pause")
     expect(page.locator(".timer.due").first).to_be_visible()

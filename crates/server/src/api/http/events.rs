@@ -274,7 +274,7 @@ impl<'a> NodeEvent<'a> {
             keys: stats.keys,
             quorum_ack_ms: elected.and_then(|view| view.quorum_acked_ago).map(millis),
             leader_heard_ms: view.as_ref().filter(|_| follows).map(|view| millis(view.silent_for)),
-            election_timeout_ms: millis(session.config().election_timeout),
+            election_timeout_ms: millis(status.election_timeout),
             not_ready: status.not_ready.as_deref(),
             lab: session.config().lab,
             members: members.collect(),
