@@ -186,7 +186,7 @@ impl Running {
     fn hear(&mut self, signal: Signal) {
         match signal {
             Signal::CHILD => self.look_at_pause(),
-            // Nobody renews the lease while this process is suspended, so the command must pause, too.
+            // The lease is not renewed while this process is suspended, so the command must pause, too.
             Signal::TSTP => {
                 self.signal(signal);
                 self.take_terminal();

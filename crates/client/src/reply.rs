@@ -17,7 +17,7 @@ pub struct Entry {
     pub value: Value,
     /// The revision of the key's last write (`ETag`). [`crate::Condition::IfMatch`] takes this number.
     pub revision: Option<u64>,
-    /// The same as `revision`, under the name that it had in the first versions.
+    /// The earlier name of `revision`. Both fields have the same value.
     pub mod_revision: Option<u64>,
     /// The revision that the answering node had applied (`X-Bellwether-Revision`).
     pub store_revision: Option<u64>,

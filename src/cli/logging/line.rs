@@ -71,7 +71,7 @@ pub fn harmless(text: &str) -> String {
     escaped(text, |c| c.escape_default().to_string())
 }
 
-/// The same for JSON, whose encoder escapes only the characters below the space.
+/// JSON that is safe for a terminal. The encoder alone escapes only the characters below the space.
 pub fn harmless_json(value: &serde_json::Value) -> String {
     escaped(&value.to_string(), |c| format!("\\u{:04x}", u32::from(c)))
 }

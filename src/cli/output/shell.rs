@@ -10,7 +10,7 @@ pub fn word(text: &str) -> Cow<'_, str> {
         return quoted;
     }
 
-    // Nobody can copy a control character from a screen.
+    // A control character cannot be copied from a screen.
     let escape = |c: char| match c {
         '\'' | '\\' => format!("\\{c}"),
         c if c.is_control() => c.to_string().bytes().map(|byte| format!("\\{byte:03o}")).collect(),

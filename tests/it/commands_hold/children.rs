@@ -1,4 +1,4 @@
-//! What every command that runs a user's command promises, and how every long command ends.
+//! The promises of commands that run a user's command, and the ways in which long commands end.
 
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;

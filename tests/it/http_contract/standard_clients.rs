@@ -1,4 +1,4 @@
-//! What browsers, proxies and scrapers expect, because a standard says so.
+//! Standard behaviour that browsers, proxies and scrapers expect.
 
 use serde_json::json;
 

@@ -19,7 +19,7 @@ use crate::server::event_source;
 use crate::types::Revision;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
-/// The id that makes a watch begin anew, whatever its `since` says.
+/// The id that makes a watch start again, whatever its `since` says.
 pub const FROM_THE_PRESENT: &str = "present";
 
 /// A reply that sends each text as soon as there is one. The permit is kept until the client has everything,

@@ -208,7 +208,7 @@ impl Peer {
         self.distances.note(self.id, sample);
     }
 
-    /// The lane's connection. If there is none, a task makes it, and continues if the caller gives up.
+    /// The lane's connection. If it is missing, a task makes it, and continues if the caller gives up.
     pub async fn connection(&self, lane: Lane) -> Result<Arc<Connection>, String> {
         let url = self.url();
         let dial = {

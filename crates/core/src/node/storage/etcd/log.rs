@@ -173,7 +173,7 @@ pub fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
     Ok(log.last)
 }
 
-/// Those entries after this index that are wanted. Fails unless the log has all entries from there on.
+/// The wanted entries after this index. Fails unless the log has all entries from there on.
 pub fn entries_after(
     disk: &dyn Disk,
     after: LogIndex,

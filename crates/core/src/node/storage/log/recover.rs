@@ -82,7 +82,7 @@ impl FoundLog {
         self.reading.contents.purged()
     }
 
-    /// Cuts a torn end off, or makes the first segment if there is none.
+    /// Cuts a torn end off, or makes the first segment if the log is missing.
     pub(super) fn recover(
         self,
         disk: &dyn Disk,
