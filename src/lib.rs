@@ -5,6 +5,7 @@
 
 pub mod cli;
 
-pub use bellwether_core::{config, env, error, metrics, node, proto, types};
+pub use bellwether_base::{env, error, metrics, proto, types};
+pub use bellwether_core::{config, node};
 pub use bellwether_lab as lab;
 pub use bellwether_server::{api, serve, web};

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{Failure, cannot, output};
-use crate::env::tls::issue::{Authority, Issued};
-use crate::types::MemberName;
+use bellwether_base::env::tls::issue::{Authority, Issued};
+use bellwether_base::types::MemberName;
 
 /// Names by which every node can be reached on its own machine.
 const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

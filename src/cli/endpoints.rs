@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::command::Signals;
 use super::context::{Context, Logins, nodes_of_up};
 use super::{Exit, Failure, complete, users};
-use crate::types::Ack;
+use bellwether_base::types::Ack;
 
 /// The ports of `bellwether up` and of the course chapter's cluster, then the port of a single node.
 const DEFAULT_ENDPOINTS: &str =

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::up::DEFAULT_DIR;
 use super::up::control;
 use super::{Failure, complete, output};
-use crate::env::supervisor::{NodeAction, Request};
+use bellwether_base::env::supervisor::{NodeAction, Request};
 
 #[derive(Debug, clap::Args)]
 pub struct Node {

@@ -68,7 +68,7 @@ impl Serve {
         if self.exit_with_stdin {
             watch_stdin()?;
         }
-        // The runtime of the core. `crate::serve` starts the serving threads (`crate::env::threads`).
+        // The runtime of the core. `crate::serve` starts the serving threads (`bellwether_base::env::threads`).
         let runtime = endpoints::runtime()?;
         // A separate task, because waking the future inside `block_on` costs a system call.
         let serving = runtime.spawn(crate::serve::run(config));

@@ -15,9 +15,9 @@ use super::endpoints::{self, Call, Endpoints};
 use super::target::{Target, directory_of, is_writable};
 use super::{Failure, cannot, etcd_data, output, settings, stopped};
 use crate::config::{Config, WrittenSettings};
-use crate::env::World;
-use crate::env::workers::Workers;
 use crate::node::{self, BackupFile, HashCheck, Restored};
+use bellwether_base::env::World;
+use bellwether_base::env::workers::Workers;
 
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::{Failure, cannot, output};
 use crate::config::Config;
-use crate::env::Workers;
-use crate::env::overlay::OverlayDisk;
 use crate::node::Survivor;
+use bellwether_base::env::Workers;
+use bellwether_base::env::overlay::OverlayDisk;
 
 /// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory.
 /// `temporary` gets files without names.

@@ -17,14 +17,16 @@ mod validate;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::types::{Ack, ElectionPolicy, MemberName};
+use bellwether_base::types::{Ack, ElectionPolicy, MemberName};
 
+pub use bellwether_base::env::jwt::JwtConfig;
+pub use bellwether_base::env::tls::{Certificates, TlsConfig, TlsVersion};
 pub use listen::{ListenAddress, ListenSettings, ListenUrl, Listeners};
 pub use memory::Memory;
 pub use settings::{LogSettings, Settings};
 pub use sources::{Source, WrittenSettings};
-pub use tls::{Certificates, TlsConfig, TlsSettings, TlsVersion};
-pub use tokens::{AuthToken, JwtConfig};
+pub use tls::TlsSettings;
+pub use tokens::AuthToken;
 pub use validate::{Problems, nearest_allowed, parse_node_url};
 
 /// The format in which the server writes its log.

@@ -3,9 +3,4 @@
 //! `crates/server` adds HTTP, etcd's API and the page, and the program adds the commands.
 
 pub mod config;
-pub mod env;
-pub mod error;
-pub mod metrics;
 pub mod node;
-pub mod proto;
-pub mod types;

@@ -18,8 +18,8 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
 
+use bellwether_base::env::supervisor::{Done, Reply};
 use bellwether_client::Client;
-use bellwether_core::env::supervisor::{Done, Reply};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 

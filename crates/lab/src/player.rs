@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bellwether_base::env::supervisor::{self, NodeAction, NodeProcess, ProcessState};
 use bellwether_client::{Ack, Client, NodeStatus};
-use bellwether_core::env::supervisor::{self, NodeAction, NodeProcess, ProcessState};
 use http::Method;
 use tokio::time::{Instant, sleep};
 

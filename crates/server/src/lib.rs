@@ -7,5 +7,5 @@ pub mod serve;
 pub mod server;
 pub mod web;
 
-use bellwether_core::{config, env, error, metrics, node, proto, types};
+use bellwether_core::{config, node};
 use bellwether_lab as lab;

@@ -28,12 +28,12 @@ use tower::ServiceExt;
 
 use crate::api::{self, Protocols, etcd, http, surfaces};
 use crate::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
-use crate::env::net::{Audience, Listener, Remote, bind_file};
-use crate::env::threads::run_on;
-use crate::env::{Security, World, open_files, process};
-use crate::metrics::Metrics;
 use crate::node::{Exit, Node, still_opening, take_over};
 use crate::server::{self, Application, Door, DoorSecurity, Entrance, Life, Limits, ReplyBody, RequestBody};
+use bellwether_base::env::net::{Audience, Listener, Remote, bind_file};
+use bellwether_base::env::threads::run_on;
+use bellwether_base::env::{Security, World, open_files, process};
+use bellwether_base::metrics::Metrics;
 
 pub use self::credentials::check_files;
 
@@ -417,10 +417,10 @@ mod tests {
 
     use super::*;
     use crate::config::Settings;
-    use crate::env::clock::SystemClock;
-    use crate::env::fake_disk::FakeDisk;
-    use crate::env::net::{Net, RealNet};
-    use crate::env::{Disk, File, Threads, Workers};
+    use bellwether_base::env::clock::SystemClock;
+    use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_base::env::net::{Net, RealNet};
+    use bellwether_base::env::{Disk, File, Threads, Workers};
 
     #[derive(clap::Parser)]
     struct Cli {

@@ -10,8 +10,8 @@ use super::go;
 use super::table::Effect;
 use super::written::Written;
 use crate::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
-use crate::env::etcd_around;
 use crate::node::has_node;
+use bellwether_base::env::etcd_around;
 
 /// The directory in etcd's data directory that belongs to Bellwether. The files of etcd stay as they are.
 const DATA_DIR: &str = "bellwether";

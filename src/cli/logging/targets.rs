@@ -1,12 +1,19 @@
 //! The targets of log lines: the names by which users filter the log, and which JSON lines show.
 //!
 //! `tracing` names an event after its module, but users' filters and alerts must survive a move of the code. So
-//! [`TARGETS`] gives each module a target that never changes. When a module moves, only the right side of its row
-//! changes, which a test enforces. A module without a row has the target of the nearest module above it.
+//! [`MOVED`] finds the path that a module had in version 0.2.0, and [`TARGETS`] gives that path a target that never
+//! changes. A module that moves needs a row in [`MOVED`], which a test enforces. A module without a target of its own
+//! has that of the nearest module above it.
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// Each target, and the module that logs under it.
+/// Each module that has moved, and its path in version 0.2.0.
+const MOVED: &[(&str, &str)] = &[
+    ("bellwether_base::env", "bellwether_core::env"),
+    ("bellwether_base::env::failing_disk", "bellwether_core::node::lab::failing_disk"),
+];
+
+/// Each target, and the path in version 0.2.0 of the module that logs under it.
 const TARGETS: &[(&str, &str)] = &[
     ("bellwether::api", "bellwether_server::api"),
     ("bellwether::api::http::lab_stall", "bellwether_server::api::http::lab::machine"),
@@ -56,27 +63,40 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether::server::connection", "bellwether_server::server::connection"),
 ];
 
+/// The rest of `module` after `outer`, if it is that module or inside it.
+fn inside<'a>(module: &'a str, outer: &str) -> Option<&'a str> {
+    module.strip_prefix(outer).filter(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// Replaces the longest beginning of `module` that is on the left side of a row with that row's right side.
+fn renamed<'a>(module: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let fitting = rows.filter_map(|(from, to)| Some((to, inside(module, from)?)));
+    fitting.min_by_key(|(_, rest)| rest.len()).map_or_else(|| module.to_owned(), |(to, rest)| [to, rest].concat())
+}
+
+fn released_path(module: &str) -> String {
+    renamed(module, MOVED.iter().copied())
+}
+
 /// The target for the events of a module. Libraries keep their own.
 pub fn of(module: &str) -> &str {
-    let is_inside = |outer: &str| {
-        module.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
-    };
-    let rows = TARGETS.iter().filter(|(_, outer)| is_inside(outer));
+    let released = released_path(module);
+    let rows = TARGETS.iter().filter(|(_, outer)| inside(&released, outer).is_some());
     rows.max_by_key(|(_, outer)| outer.len()).map_or(module, |(target, _)| target)
 }
 
 /// The level for the events of a module: that of the most specific name in the filter that fits.
 pub fn level(filter: &Targets, module: &str) -> LevelFilter {
-    let target = of(module);
+    let (target, released) = (of(module), released_path(module));
     // Filters for released versions also have these names.
-    let in_one_crate = module.replacen("bellwether_core::", "bellwether::", 1).replacen(
+    let in_one_crate = released.replacen("bellwether_core::", "bellwether::", 1).replacen(
         "bellwether_server::",
         "bellwether::",
         1,
     );
     let at_top =
         target.replacen("::node::consensus", "::consensus", 1).replacen("::node::storage", "::storage", 1);
-    let names = [target, module, &in_one_crate, &at_top];
+    let names = [target, module, &released, &in_one_crate, &at_top];
 
     let fitting = filter.iter().filter(|(prefix, _)| names.iter().any(|name| name.starts_with(prefix)));
     let best = fitting.max_by_key(|(prefix, _)| (prefix.matches("::").count(), prefix.len()));
@@ -91,12 +111,13 @@ mod tests {
 
     #[test]
     fn each_module_of_the_table_exists() {
-        for (target, module) in TARGETS {
-            let (name, path) = module.split_once("::").expect("a crate and a path");
+        let logging = TARGETS.iter().map(|(_, old)| renamed(old, MOVED.iter().map(|(now, old)| (*old, *now))));
+        for module in logging.chain(MOVED.iter().map(|(now, _)| (*now).to_owned())) {
+            let (name, path) = module.split_once("::").unwrap_or((&module, "lib"));
             let dir = name.strip_prefix("bellwether_").map_or(String::new(), |name| format!("crates/{name}"));
             let path =
                 Path::new(env!("CARGO_MANIFEST_DIR")).join(dir).join("src").join(path.replace("::", "/"));
-            assert!(path.is_dir() || path.with_extension("rs").exists(), "name the new module of {target}");
+            assert!(path.is_dir() || path.with_extension("rs").exists(), "{module} has moved: add it to MOVED");
         }
     }
 

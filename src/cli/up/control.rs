@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::Failure;
 use crate::cli::endpoints::{self, Call};
-use crate::env::supervisor::{self, Done, Reply, Request};
+use bellwether_base::env::supervisor::{self, Done, Reply, Request};
 
 pub const SOCKET: &str = "control.sock";
 /// Limit of a request's length. Requests are one short line.
@@ -96,7 +96,7 @@ pub fn ask(dir: &Path, request: &Request) -> Result<Done, Failure> {
 mod tests {
     use super::*;
     use crate::cli::Exit;
-    use crate::env::supervisor::NodeAction;
+    use bellwether_base::env::supervisor::NodeAction;
 
     fn request() -> Request {
         Request::new(NodeAction::Kill, "node-1".to_owned())

@@ -15,7 +15,7 @@ mod watch;
 use std::path::PathBuf;
 
 use super::{Failure, endpoints};
-use crate::types::ElectionPolicy;
+use bellwether_base::types::ElectionPolicy;
 
 /// The default directory for the data of `up`, where `bellwether node` looks for a running cluster.
 pub const DEFAULT_DIR: &str = "./bellwether-data/cluster";

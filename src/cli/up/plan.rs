@@ -17,8 +17,8 @@ use super::{Up, control};
 use crate::cli::context::Context;
 use crate::cli::{Failure, certs, settings};
 use crate::config::{Source, WrittenSettings};
-use crate::env::etcd_around;
 use crate::node::{WRITES_LOG_TARGET, has_node};
+use bellwether_base::env::etcd_around;
 
 /// Limit of nodes. More voters do not make a local cluster safer, and each one takes memory and a port.
 pub const MAX_NODES: u16 = 15;

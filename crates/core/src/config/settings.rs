@@ -7,7 +7,7 @@ use clap::builder::BoolishValueParser;
 
 use super::listen::ListenSettings;
 use super::{LogFormat, TlsSettings};
-use crate::types::{Ack, ElectionPolicy};
+use bellwether_base::types::{Ack, ElectionPolicy};
 
 /// Bytes in a mebibyte, the unit of the defaults below.
 const MIB: u64 = 1024 * 1024;

@@ -428,7 +428,11 @@ mod tests {
         ];
         let (_, config) = resolve(&[], &variables).expect("valid");
         assert_eq!((config.name.as_str(), config.port, config.lab), ("node-7", 7, true));
-        assert_eq!(config.ack, crate::types::Ack::Quorum, "such a value belongs to another program");
+        assert_eq!(
+            config.ack,
+            bellwether_base::types::Ack::Quorum,
+            "such a value belongs to another program"
+        );
         assert_eq!(config.data_dir, Path::new("/old/place"));
         let (_, config) = resolve(&[], &[("PORT", "7"), ("BELLWETHER_PORT", "8")]).expect("valid");
         assert_eq!(config.port, 8);

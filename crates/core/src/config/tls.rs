@@ -1,6 +1,6 @@
 //! The settings of TLS, with the names that etcd uses.
 //!
-//! Clients and members share a port ([`crate::env::tls`]), so one certificate is enough. Members may have
+//! Clients and members share a port ([`bellwether_base::env::tls`]), so one certificate is enough. Members may have
 //! another certificate, from a separate CA.
 
 use std::path::PathBuf;
@@ -8,15 +8,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 
 use super::validate::{SettingsCheck, parts};
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum TlsVersion {
-    #[default]
-    #[value(name = "TLS1.2")]
-    V1_2,
-    #[value(name = "TLS1.3")]
-    V1_3,
-}
+use super::{Certificates, TlsConfig, TlsVersion};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct TlsSettings {
@@ -74,31 +66,6 @@ pub struct TlsSettings {
     /// ones. The cipher suites of TLS 1.3 are fixed
     #[arg(long, env = "BELLWETHER_CIPHER_SUITES", value_name = "SUITES", default_value = "")]
     pub cipher_suites: String,
-}
-
-/// The certificate that this node shows to one kind of connections, and the certificates that it accepts
-/// there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificates {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    pub trusted_ca: Option<PathBuf>,
-    pub crl: Option<PathBuf>,
-}
-
-/// The valid settings. `None` means plaintext.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsConfig {
-    pub clients: Option<Certificates>,
-    pub members: Option<Certificates>,
-    /// `AUTO_TLS`: true if the node makes the certificate for clients itself.
-    pub is_auto: bool,
-    /// `CLIENT_CERT_AUTH`
-    pub client_cert_auth: bool,
-    /// `TLS_MIN_VERSION`
-    pub min_version: TlsVersion,
-    /// `CIPHER_SUITES`, as the user wrote them.
-    pub cipher_suites: Vec<String>,
 }
 
 impl TlsSettings {

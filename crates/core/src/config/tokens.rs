@@ -1,10 +1,9 @@
 //! `AUTH_TOKEN`: the kind of token that a login returns, in the same form as in etcd.
 
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use jsonwebtoken::Algorithm;
+use super::JwtConfig;
 
 /// The default of etcd.
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
@@ -16,14 +15,6 @@ pub enum AuthToken {
     Simple,
     /// JSON Web Tokens, which other systems can also make and read.
     Jwt(JwtConfig),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JwtConfig {
-    pub method: Algorithm,
-    pub public_key: Option<PathBuf>,
-    pub private_key: Option<PathBuf>,
-    pub ttl: Duration,
 }
 
 impl FromStr for AuthToken {
@@ -61,6 +52,8 @@ impl FromStr for AuthToken {
 
 #[cfg(test)]
 mod tests {
+    use jsonwebtoken::Algorithm;
+
     use super::*;
 
     #[test]

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{AuthToken, Config, Listeners, Memory, Settings, TlsConfig};
-use crate::proto::{BATCH_FORMAT, FIRST_FORMAT};
-use crate::types::MemberName;
+use bellwether_base::proto::{BATCH_FORMAT, FIRST_FORMAT};
+use bellwether_base::types::MemberName;
 
 /// The default directory for data: below the current directory, where users find it again.
 const DEFAULT_DATA_ROOT: &str = "./bellwether-data";

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::node::consensus::Consensus;
 use crate::node::storage::mvcc::Store;
-use crate::types::Role;
+use bellwether_base::types::Role;
 
 /// The most time that counts between two looks at the clock. A leader looks several times a second
 /// (`LOOK` in `leases.rs`). After a longer gap, the process must have been paused, and clients could not

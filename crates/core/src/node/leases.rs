@@ -33,8 +33,8 @@ use crate::node::health::Health;
 use crate::node::lease_clock::LeaseClock;
 use crate::node::storage::mvcc::Store;
 use crate::node::writes::Writes;
-use crate::proto::log::command::Op;
-use crate::proto::log::{LeaseExpire, LeaseTick};
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
 
 /// How often a leader looks at its clock and for leases that are over. A lease ends late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no

@@ -12,17 +12,15 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::env::{Disk, Workers, World};
-use crate::metrics::Metrics;
-use crate::types::{ClusterId, LogIndex, MemberId, MemberName};
+use bellwether_base::env::{Disk, Workers, World};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
 
 use super::consensus::network::faults::Faults;
 use super::consensus::network::pool::PeerRefusal;
 use super::consensus::{Consensus, Options, election};
 use super::hand_over::HandOver;
 use super::health::{Exit, Health};
-use super::lab::failing_disk::{DiskFaults, FailingDisk};
-use super::lab::jumping_clock::JumpingClock;
 use super::lease_clock::LeaseClock;
 use super::leases::Leases;
 use super::membership::addresses::{self, Locator};
@@ -49,6 +47,8 @@ use super::writes::batch::Clocks;
 use super::writes::formats::Versions;
 use super::writes::{Writer, Writes};
 use super::{Node, Shared, narrate, watch};
+use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
+use bellwether_base::env::jumping_clock::JumpingClock;
 
 /// How often it is looked whether something has ended this node.
 const FAILURE_CHECK: Duration = Duration::from_millis(200);

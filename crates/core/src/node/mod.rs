@@ -11,7 +11,6 @@
 //! - `hand_over`: the change to another leader, before a stop or on request;
 //! - `upkeep`: disk space, compaction, and comparing states;
 //! - `narrate`: the story of this node in its log;
-//! - `lab`: the faults that the laboratory causes;
 //! - `consensus`: openraft and its network; `storage`: everything on disk.
 //!
 //! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and
@@ -23,7 +22,6 @@
 
 mod hand_over;
 mod health;
-mod lab;
 mod lease_clock;
 mod leases;
 mod life;
@@ -59,13 +57,11 @@ use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 
 use crate::config::Config;
-use crate::env::{Threads, World};
-use crate::metrics::Metrics;
+use bellwether_base::env::{Threads, World};
+use bellwether_base::metrics::Metrics;
 
 use self::consensus::network::faults::Faults;
 use self::health::Health;
-use self::lab::failing_disk::DiskFaults;
-use self::lab::jumping_clock::JumpingClock;
 use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
@@ -73,11 +69,11 @@ use self::reads::Reads;
 use self::storage::log::Log;
 use self::storage::mvcc::Store;
 use self::upkeep::leaderless::Leaderless;
+use bellwether_base::env::failing_disk::DiskFaults;
+use bellwether_base::env::jumping_clock::JumpingClock;
 
 pub use self::consensus::ENGINE_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
-#[cfg(test)]
-pub use self::lab::failing_disk;
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::restore::found_with;
 pub use self::membership::survivors::Survivor;

@@ -10,8 +10,6 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::env::net::Remote;
-use crate::env::tls::Certificate;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::ask::{Answer, MAX_QUESTIONS, Question};
 use crate::node::consensus::network::connection::authority;
@@ -31,9 +29,11 @@ use crate::node::membership::runs::LastRun;
 use crate::node::reads::{ClusterReads, ReadIndex};
 use crate::node::upkeep::state_check::StateComparer;
 use crate::node::writes::Writes;
-use crate::proto::peer as pb;
-use crate::proto::peer::peer_server::{Peer, PeerServer};
-use crate::types::{ClusterId, LogId, MemberId, MemberName};
+use bellwether_base::env::net::Remote;
+use bellwether_base::env::tls::Certificate;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::proto::peer::peer_server::{Peer, PeerServer};
+use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName};
 
 /// For the first message of a stream: who opens one has something to say.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -352,8 +352,8 @@ mod tests {
     use rustls::pki_types::pem::PemObject;
 
     use super::*;
-    use crate::env::tls::issue;
-    use crate::types::Incarnation;
+    use bellwether_base::env::tls::issue;
+    use bellwether_base::types::Incarnation;
 
     #[test]
     fn a_certificate_names_a_member_or_its_host() {

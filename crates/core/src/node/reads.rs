@@ -21,11 +21,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-use crate::env::Timer;
-use crate::env::planted::{Bug, is_planted};
-use crate::env::threads::{AnswerSender, Answers, answer_channel};
-use crate::error::{Error, Result};
-use crate::metrics::Metrics;
 use crate::node::consensus::network::client::ask_read_index;
 use crate::node::consensus::types::RaftVote;
 use crate::node::consensus::{ConfirmError, Consensus};
@@ -33,7 +28,12 @@ use crate::node::health::{Health, not_leader};
 use crate::node::lease_clock::LeaseClock;
 use crate::node::retry::once_led;
 use crate::node::storage::mvcc::Store;
-use crate::types::{Consistency, LogIndex, MemberId, Revision, Role};
+use bellwether_base::env::Timer;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{Consistency, LogIndex, MemberId, Revision, Role};
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until
 /// the node has recovered.

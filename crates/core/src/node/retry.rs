@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
+use bellwether_base::error::{Error, Result};
 
 /// How often to check whether there is a leader. An election takes some hundred milliseconds.
 const LEADER_POLL: Duration = Duration::from_millis(20);
@@ -38,7 +38,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::types::Role;
+    use bellwether_base::types::Role;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 

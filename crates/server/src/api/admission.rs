@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::error::{Error, Result};
-use crate::metrics::Metrics;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
 
 /// As many requests as the limit allows are finished within about this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

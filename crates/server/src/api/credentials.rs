@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{Extensions, HeaderMap, HeaderName, header};
 
-use crate::env::net::Remote;
-use crate::error::Result;
 use crate::node::session::{Credentials, ReadOptions, Session};
-use crate::proto::log::Unauthorized;
+use bellwether_base::env::net::Remote;
+use bellwether_base::error::Result;
+use bellwether_base::proto::log::Unauthorized;
 
 use super::surfaces::Right;
 

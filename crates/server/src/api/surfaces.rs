@@ -11,7 +11,7 @@ use axum::body::Body;
 use http::{Extensions, Method, Request, Response};
 use tonic::Status;
 
-use crate::metrics::etcd::CallLabels;
+use bellwether_base::metrics::etcd::CallLabels;
 
 pub use crate::server::Life;
 use params::Param;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Parser;
 
 use crate::config::Settings;
-use crate::env::fake_disk::FakeDisk;
-use crate::env::{Security, Threads, Workers, World, clock::SystemClock, net::RealNet};
 use crate::node::{Caller, Node};
-use crate::types::Role;
+use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::env::{Security, Threads, Workers, World, clock::SystemClock, net::RealNet};
+use bellwether_base::types::Role;
 
 #[derive(clap::Parser)]
 struct Cli {

@@ -26,7 +26,7 @@ use super::{Protocols, etcd, http as plain};
 use crate::node::session::ops::{Permission, PermissionKind, UserChange};
 use crate::node::session::{Session, WriteOptions};
 use crate::node::{Caller, Node};
-use crate::proto::etcdserverpb::RangeRequest;
+use bellwether_base::proto::etcdserverpb::RangeRequest;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/security.md");
 /// The marks around the table in the page.

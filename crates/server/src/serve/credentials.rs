@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use crate::config::{AuthToken, Certificates, Config};
-use crate::env::{Jwt, Secret, Security, Tls, random, tls};
+use bellwether_base::env::{Jwt, Secret, Security, Tls, random, tls};
 
 /// An attacker could guess a shorter secret.
 const MIN_SECRET_BYTES: usize = 16;

@@ -30,10 +30,10 @@ use super::limits::Limits;
 use super::reply::{ReplyBody, Tracked};
 use super::websocket::Socket;
 use super::{Application, Door, DoorSecurity, FLUSH_TIMEOUT, Life, RequestBody, Server, http2};
-use crate::env::net::{Audience, BoxStream, Remote};
-use crate::env::threads::run_on;
-use crate::env::tls::TlsPeer;
-use crate::env::{Security, Tls};
+use bellwether_base::env::net::{Audience, BoxStream, Remote};
+use bellwether_base::env::threads::run_on;
+use bellwether_base::env::tls::TlsPeer;
+use bellwether_base::env::{Security, Tls};
 
 /// A connection that was accepted.
 pub struct Arrival {

@@ -11,9 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::activity::Activity;
 use super::frames::Frames;
-use crate::env::net::{BoxStream, MEMBER_PREFACE};
-use crate::env::tls::{self, Tls, TlsPeer};
-use crate::metrics::{Counted, Metrics};
+use bellwether_base::env::net::{BoxStream, MEMBER_PREFACE};
+use bellwether_base::env::tls::{self, Tls, TlsPeer};
+use bellwether_base::metrics::{Counted, Metrics};
 
 /// The first bytes of HTTP/2 (RFC 9113, section 3.4). No HTTP/1 request begins with them.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

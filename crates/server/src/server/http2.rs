@@ -23,7 +23,7 @@ use super::connection::Requests;
 use super::greeting::Watched;
 use super::limits::{self, Limits};
 use super::reply::Tracked;
-use crate::env::clock::http_date;
+use bellwether_base::env::clock::http_date;
 
 /// Bytes beyond the client's windows that may be queued before a stream has to wait.
 const MAX_QUEUED_BYTES: usize = 400 * 1024;

@@ -54,10 +54,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::env::net::{Audience, BoxStream, Listener, Remote};
-use crate::env::{Security, Threads};
-use crate::metrics::Metrics;
 use activity::{Activity, Busy};
+use bellwether_base::env::net::{Audience, BoxStream, Listener, Remote};
+use bellwether_base::env::{Security, Threads};
+use bellwether_base::metrics::Metrics;
 use connection::Arrival;
 pub use http2::passing;
 pub use limits::*;

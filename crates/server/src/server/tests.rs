@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::config::{Certificates, TlsConfig};
-use crate::env::net::{MEMBER_PREFACE, Net, RealNet};
-use crate::env::tls::{self, Tls, issue};
+use bellwether_base::env::net::{MEMBER_PREFACE, Net, RealNet};
+use bellwether_base::env::tls::{self, Tls, issue};
 
 struct Running {
     authority: String,
@@ -122,7 +122,7 @@ impl Running {
     }
 
     fn refused(&self, reason: &'static str) -> u64 {
-        let label = crate::metrics::RefusalLabels { reason };
+        let label = bellwether_base::metrics::RefusalLabels { reason };
         self.metrics.refused.get_or_create(&label).get()
     }
 

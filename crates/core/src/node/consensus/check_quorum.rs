@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::env::planted::{Bug, is_planted};
+use bellwether_base::env::planted::{Bug, is_planted};
 
 /// The reasons why this node must not act as a leader, or should not lead. Clones share them.
 #[derive(Clone, Default)]

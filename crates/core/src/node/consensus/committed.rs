@@ -6,7 +6,7 @@
 
 use openraft::async_runtime::WatchReceiver;
 
-use crate::types::LogId;
+use bellwether_base::types::LogId;
 
 use super::Consensus;
 use super::types::from_raft_id;

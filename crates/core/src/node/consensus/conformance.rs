@@ -11,9 +11,9 @@ use super::log_store::LogStore;
 use super::state_machine::StateMachine;
 use super::testing::storage;
 use super::types::TypeConfig;
-use crate::env::fake_disk::FakeDisk;
-use crate::env::{Disk, Workers};
-use crate::proto::BATCH_FORMAT;
+use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::proto::BATCH_FORMAT;
 
 struct Builder;
 

@@ -6,12 +6,12 @@ use std::future::ready;
 use futures::{StreamExt, stream};
 
 use super::*;
-use crate::env::Workers;
-use crate::env::net::{Listener, Net, RealNet};
 use crate::node::consensus::network::server::RaftServer;
 use crate::node::consensus::testing::{LONG, ME, start};
 use crate::node::consensus::types::vote_to_pb;
-use crate::proto::peer as pb;
+use bellwether_base::env::Workers;
+use bellwether_base::env::net::{Listener, Net, RealNet};
+use bellwether_base::proto::peer as pb;
 
 const LEADER: u64 = 2;
 const OTHER: u64 = 3;

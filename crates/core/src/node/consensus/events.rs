@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::env::Clock;
-use crate::types::{MemberId, Term};
+use bellwether_base::env::Clock;
+use bellwether_base::types::{MemberId, Term};
 
 /// An election among three nodes makes about ten events, and a reader asks several times per second.
 const KEPT: usize = 100;
@@ -85,7 +85,7 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::clock::SystemClock;
+    use bellwether_base::env::clock::SystemClock;
 
     #[test]
     fn a_reader_gets_the_latest_events_at_first_and_then_each_event_once() {

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 
-use crate::types::{LogId, MemberId};
+use bellwether_base::types::{LogId, MemberId};
 
 use super::Consensus;
 use super::types::{RaftVote, to_raft_id};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::types::{MemberId, Term};
+use bellwether_base::types::{MemberId, Term};
 
 use super::types::RaftVote;
 

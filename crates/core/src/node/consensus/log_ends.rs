@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::types::LogIndex;
+use bellwether_base::types::LogIndex;
 
 /// Twice the longest round trip that is distance and not congestion.
 const KEPT: Duration = Duration::from_secs(2);

@@ -6,8 +6,8 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 
-use crate::proto::peer::Unfit;
-use crate::types::MemberId;
+use bellwether_base::proto::peer::Unfit;
+use bellwether_base::types::MemberId;
 
 use super::network::addresses::Addresses;
 use super::types::{Aim, Member};
@@ -116,8 +116,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::env::Workers;
     use crate::node::consensus::testing::{ME, start};
+    use bellwether_base::env::Workers;
 
     #[tokio::test]
     async fn a_change_that_the_engine_refuses_has_no_unknown_outcome() {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use openraft::SnapshotPolicy;
 
-use crate::proto::peer::{Header, Run};
-use crate::types::{ClusterId, ElectionPolicy, MemberId, MemberName};
+use bellwether_base::proto::peer::{Header, Run};
+use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId, MemberName};
 
 use super::timing::Timing;
 

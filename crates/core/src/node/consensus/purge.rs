@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
-use crate::types::LogIndex;
+use bellwether_base::types::LogIndex;
 
 use super::Consensus;
 

@@ -12,8 +12,8 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::ServerState;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::types::{LogId, MemberId};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::types::{LogId, MemberId};
 
 use super::Consensus;
 use super::network::heartbeat::{Confirmation, ask_to_confirm};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::types::{MemberId, Role};
+use bellwether_base::types::{MemberId, Role};
 
 /// The state of the engine and the last messages.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 //! tokio as openraft's runtime, with two differences.
 //!
-//! - Randomness comes from [`crate::env::random`]: openraft draws its election timeouts here, and a
+//! - Randomness comes from [`bellwether_base::env::random`]: openraft draws its election timeouts here, and a
 //!   simulation must be able to seed them.
 //! - A request may ask for more time than openraft gives it ([`allow_until`]). openraft 0.10.0-alpha.37 drops
 //!   a request for a vote after `election_timeout_min`. With a slow disk or a distant voter, every vote would
@@ -19,7 +19,7 @@ use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, Tokio
 
 use tokio::time::{Instant, Sleep};
 
-use crate::env::random::NodeRng;
+use bellwether_base::env::random::NodeRng;
 
 type Tokio = TokioRuntime;
 
@@ -123,7 +123,7 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     fn thread_rng() -> NodeRng {
-        crate::env::random::rng()
+        bellwether_base::env::random::rng()
     }
 
     fn new(threads: usize) -> Self {

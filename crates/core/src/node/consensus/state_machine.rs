@@ -13,12 +13,12 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
 use tokio::sync::watch;
 
-use crate::env::Workers;
-use crate::env::planted::{Bug, is_planted};
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Store};
-use crate::proto::log::CommandBatch;
-use crate::types::LogId;
+use bellwether_base::env::Workers;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::proto::log::CommandBatch;
+use bellwether_base::types::LogId;
 
 use super::types::{
     EncodedBatch, Member, RaftLogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -198,12 +198,12 @@ mod tests {
     use futures::stream;
 
     use super::*;
-    use crate::env::Disk;
-    use crate::env::fake_disk::FakeDisk;
     use crate::node::consensus::testing::storage;
     use crate::node::consensus::types::RaftEntry;
     use crate::node::storage::log::{Entry, EntryKind};
-    use crate::proto::BATCH_FORMAT;
+    use bellwether_base::env::Disk;
+    use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_base::proto::BATCH_FORMAT;
 
     /// The other nodes are a majority, so an entry can be committed before this node's own disk has it.
     #[tokio::test(start_paused = true)]

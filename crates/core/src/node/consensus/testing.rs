@@ -9,14 +9,14 @@ use super::network::faults::Faults;
 use super::timing::Timing;
 use super::types::Member;
 use super::{Consensus, Options, seed};
-use crate::env::clock::SystemClock;
-use crate::env::fake_disk::FakeDisk;
-use crate::env::net::RealNet;
-use crate::env::{Disk, Security, Threads, Workers, World};
 use crate::node::storage::log::{Log, LogOptions};
 use crate::node::storage::mvcc::Store;
-use crate::proto::{BATCH_FORMAT, peer as pb};
-use crate::types::{ClusterId, ElectionPolicy, MemberId};
+use bellwether_base::env::clock::SystemClock;
+use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::env::net::RealNet;
+use bellwether_base::env::{Disk, Security, Threads, Workers, World};
+use bellwether_base::proto::{BATCH_FORMAT, peer as pb};
+use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId};
 
 /// The member whose engine is started.
 pub const ME: u64 = 1;

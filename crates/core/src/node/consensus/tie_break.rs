@@ -15,7 +15,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::types::Term;
+use bellwether_base::types::Term;
 
 /// Clones share the state.
 #[derive(Clone, Default)]

@@ -22,7 +22,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::config::Config;
-use crate::types::MemberId;
+use bellwether_base::types::MemberId;
 
 use super::check_quorum::CheckQuorum;
 

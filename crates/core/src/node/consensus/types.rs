@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use crate::node::storage::invalid;
 use crate::node::storage::log::{self as storage_log, EntryKind};
 use crate::node::storage::mvcc::Reply;
-use crate::proto::{log as log_pb, peer as pb};
-use crate::types::{Incarnation, LogId, MemberId, MemberName};
+use bellwether_base::proto::{log as log_pb, peer as pb};
+use bellwether_base::types::{Incarnation, LogId, MemberId, MemberName};
 
 use super::state_machine::StateMachine;
 

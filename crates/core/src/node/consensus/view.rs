@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::node::storage::log::Vote;
-use crate::types::{Incarnation, LogIndex, MemberId, MemberName, Role, Term};
+use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName, Role, Term};
 
 use super::network::progress::SnapshotProgress;
 use super::types::{Aim, Member};

@@ -7,8 +7,8 @@ use std::io;
 
 use crate::node::consensus::MissingEntries;
 use crate::node::storage::MOVE_ASIDE;
-use crate::proto::data as pb;
-use crate::types::{LogId, MemberName};
+use bellwether_base::proto::data as pb;
+use bellwether_base::types::{LogId, MemberName};
 
 /// The reason why this node must not serve clients.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::error::{Error, LeaderHint, Result};
 use crate::node::consensus::Consensus;
 use crate::node::consensus::view::View;
+use bellwether_base::error::{Error, LeaderHint, Result};
 
 pub use self::alarm::{Alarm, list};
 
@@ -172,7 +172,7 @@ mod tests {
     use std::io;
 
     use super::*;
-    use crate::types::LogId;
+    use bellwether_base::types::LogId;
 
     #[test]
     fn in_alarm_nothing_is_served() {

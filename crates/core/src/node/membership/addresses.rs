@@ -24,13 +24,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::env::Disk;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::addresses::{Addresses, Move};
 use crate::node::storage::data_dir;
-use crate::proto::data as pb;
-use crate::proto::peer::{RegisterRequest, Run};
-use crate::types::MemberId;
+use bellwether_base::env::Disk;
+use bellwether_base::proto::data as pb;
+use bellwether_base::proto::peer::{RegisterRequest, Run};
+use bellwether_base::types::MemberId;
 
 use super::hello::{Hello, LocalNode};
 
@@ -239,7 +239,7 @@ impl Locator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     #[test]
     fn only_the_port_is_replaced() {

@@ -10,10 +10,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::env::random;
-use crate::error::{Error, Result};
-use crate::metrics::Metrics;
 use crate::node::consensus::network::connection::authority;
 use crate::node::consensus::network::progress::SnapshotProgress;
 use crate::node::consensus::types::{Aim, Member, decode_membership};
@@ -22,10 +18,14 @@ use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::hand_over::{HandOver, soon};
 use crate::node::health::{Health, not_leader};
 use crate::node::writes::formats::Versions;
-use crate::proto::peer::change_members_reply::Result as Outcome;
-use crate::proto::peer::change_members_request::Change;
-use crate::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
-use crate::types::{Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::random;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::peer::change_members_reply::Result as Outcome;
+use bellwether_base::proto::peer::change_members_request::Change;
+use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
+use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName};
 
 use super::hello::LocalNode;
 

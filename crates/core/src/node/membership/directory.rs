@@ -21,12 +21,12 @@
 
 use std::io;
 
-use crate::env::{Disk, Workers};
 use crate::node::consensus::types::decode_membership_bytes;
 use crate::node::storage::log::FoundLog;
 use crate::node::storage::mvcc::{FoundTable, Users};
 use crate::node::storage::{MOVE_ASIDE, data_dir};
-use crate::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
 
 use super::identity::{Identity, Membership};
 use super::invalid;

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::config::Config;
-use crate::env::{Disk, Net};
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::connection::{Client, dial, root_cause};
 use crate::node::consensus::network::refusal_kind;
 use crate::node::consensus::timing::Timing;
 use crate::node::consensus::types::{decode_member, encode_member};
-use crate::proto::log::{EtcdData, Membership};
-use crate::proto::peer as pb;
-use crate::proto::peer::Run;
-use crate::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
+use bellwether_base::env::{Disk, Net};
+use bellwether_base::proto::log::{EtcdData, Membership};
+use bellwether_base::proto::peer as pb;
+use bellwether_base::proto::peer::Run;
+use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
 
 use super::bootstrap::decide::{Acquaintance, Answer, Begun};
 use super::bootstrap::founding::{Founder, FoundingSet};

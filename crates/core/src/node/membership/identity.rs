@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::env::Disk;
-use crate::env::planted::{Bug, is_planted};
-use crate::env::random::rng;
 use crate::node::consensus::types::encode_member;
 use crate::node::storage::data_dir;
-use crate::proto::data as pb;
-use crate::proto::log::EtcdData;
-use crate::proto::peer::Run;
-use crate::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_base::env::Disk;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::random::rng;
+use bellwether_base::proto::data as pb;
+use bellwether_base::proto::log::EtcdData;
+use bellwether_base::proto::peer::Run;
+use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};
 use super::invalid;
@@ -206,7 +206,7 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     fn name() -> MemberName {
         MemberName::parse("node-1").expect("a name")

@@ -21,8 +21,8 @@ use crate::node::consensus::Consensus;
 use crate::node::consensus::types::{Aim, Member};
 use crate::node::consensus::view::{MemberView, View};
 use crate::node::health::Exit;
-use crate::proto::peer::{self as pb, join_reply};
-use crate::types::{ClusterId, Incarnation, MemberId, MemberName};
+use bellwether_base::proto::peer::{self as pb, join_reply};
+use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
 
 use super::bootstrap::founding::member_id;
 use super::bootstrap::run::Hellos;

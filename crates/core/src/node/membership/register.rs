@@ -37,7 +37,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use crate::env::planted::{Bug, is_planted};
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::{RefusalKind, refusal, refusal_kind};
 use crate::node::consensus::view::MemberView;
@@ -46,8 +45,9 @@ use crate::node::storage::MOVE_ASIDE;
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::Store;
 use crate::node::writes::formats::{Version, Versions};
-use crate::proto::peer as pb;
-use crate::types::{LogId, MemberId};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::proto::peer as pb;
+use bellwether_base::types::{LogId, MemberId};
 
 use super::addresses::{Locator, SenderPlace};
 use super::bootstrap::decide::NoAnswer;

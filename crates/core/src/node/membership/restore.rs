@@ -9,12 +9,12 @@ use std::sync::Arc;
 use bellwether_bolt::ReadAt;
 
 use crate::config::Config;
-use crate::env::World;
-use crate::metrics::Metrics;
 use crate::node::consensus;
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::{BackupFile, Restored};
-use crate::types::{LogId, Revision};
+use bellwether_base::env::World;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{LogId, Revision};
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};
 use super::directory::Directory;

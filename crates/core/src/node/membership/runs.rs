@@ -13,11 +13,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::env::Disk;
 use crate::node::storage::data_dir;
-use crate::proto::data as pb;
-use crate::proto::peer::{Header, MemberRun, Run};
-use crate::types::MemberId;
+use bellwether_base::env::Disk;
+use bellwether_base::proto::data as pb;
+use bellwether_base::proto::peer::{Header, MemberRun, Run};
+use bellwether_base::types::MemberId;
 
 /// Between two alarms: a copy asks several times a second, whoever reads the log once.
 const ALARM_PAUSE: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     const PEER: MemberId = MemberId(7);
 

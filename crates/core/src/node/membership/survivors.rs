@@ -14,14 +14,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::Config;
-use crate::env::{Disk, Workers};
-use crate::metrics::Metrics;
 use crate::node::consensus::types::decode_membership_bytes;
 use crate::node::storage::log::salvage::{self, Stretch};
 use crate::node::storage::log::{EntryKind, FoundLog};
 use crate::node::storage::mvcc::{Backup, FoundTable, Store};
-use crate::proto::log::CommandBatch;
-use crate::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::CommandBatch;
+use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 
 use super::directory::{Directory, State};
 use super::identity::{Identity, Membership};

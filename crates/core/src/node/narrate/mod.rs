@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::node::consensus::Consensus;
 use crate::node::consensus::view::{MemberView, View};
-use crate::types::{MemberId, Term};
+use bellwether_base::types::{MemberId, Term};
 
 /// Changes come in bursts, so a scene must be unchanged for this long before it is logged.
 const SETTLE: Duration = Duration::from_millis(30);

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::oneshot;
 
-use crate::env::random::rng;
-use crate::env::workers::Steps;
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::{Ask, BackupSource};
-use crate::types::Revision;
+use bellwether_base::env::random::rng;
+use bellwether_base::env::workers::Steps;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::types::Revision;
 
 use super::{ReadOptions, Session};
 

@@ -12,14 +12,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::net::Remote;
-use crate::error::{Error, Refusal, Result};
 use crate::node::peers::Running;
 use crate::node::storage::mvcc::{Ask, ReadError, Store, Who};
 use crate::node::writes::Writes;
 use crate::node::{Node, Shared};
-use crate::proto::log;
-use crate::types::Revision;
+use bellwether_base::env::net::Remote;
+use bellwether_base::error::Result;
+use bellwether_base::proto::log;
+use bellwether_base::types::Revision;
 
 use super::kv::failed;
 use super::{IdempotencyKey, ReadOptions};
@@ -181,12 +181,5 @@ impl Session {
             self.store().judge(command)?;
         }
         Ok(&self.require_running()?.writes)
-    }
-}
-
-impl Error {
-    /// The caller has not authenticated, or does not have the permission.
-    pub fn is_unauthorized(&self) -> bool {
-        matches!(self, Error::Refused(Refusal::Unauthorized(_)))
     }
 }

@@ -20,8 +20,8 @@ use std::time::Duration;
 use quick_cache::sync::Cache;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::env::Clock;
-use crate::error::{Error, Result};
+use bellwether_base::env::Clock;
+use bellwether_base::error::{Error, Result};
 
 /// The most users, and the most addresses, whose last wrong password a member remembers.
 const MAX_GUESSED: usize = 10_000;
@@ -133,7 +133,7 @@ mod tests {
     use std::task::Poll;
 
     use super::*;
-    use crate::env::clock::SystemClock;
+    use bellwether_base::env::clock::SystemClock;
 
     fn address(text: &str) -> Option<IpAddr> {
         Some(text.parse().expect("an address"))

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::error::{Error, Result};
-use crate::proto::log::{self, Idempotency};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::{self, Idempotency};
 
 use super::{Caller, Session};
 

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::{Ask, Reply};
-use crate::proto::log::{self, command::Op};
-use crate::types::Revision;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::{self, command::Op};
+use bellwether_base::types::Revision;
 
 use super::ops::{
     Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment, Incremented,

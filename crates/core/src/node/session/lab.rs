@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::env::supervisor::{self, Reply};
-use crate::env::threads::{compute_for, run_on};
-use crate::error::{Error, Result};
 use crate::node::Shared;
 use crate::node::consensus::network::faults::{Link, Way};
 use crate::node::storage::mvcc::Ask;
-use crate::types::MemberName;
+use bellwether_base::env::supervisor::{self, Reply};
+use bellwether_base::env::threads::{compute_for, run_on};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::types::MemberName;
 
 use super::Session;
 
 pub use crate::node::consensus::network::faults::{Counts, Rules};
-pub use crate::node::lab::failing_disk::{Armed, Fault};
+pub use bellwether_base::env::failing_disk::{Armed, Fault};
 
 /// The faults that can be switched on at a node in the laboratory.
 pub struct Lab<'a>(&'a Shared);

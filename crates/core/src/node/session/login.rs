@@ -18,11 +18,11 @@ use constant_time_eq::constant_time_eq;
 use quick_cache::sync::Cache;
 
 use crate::config::Config;
-use crate::env::net::KnownToken;
-use crate::env::{Clock, Workers, World, random};
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::{Store, Users};
-use crate::proto::log::Unauthorized;
+use bellwether_base::env::net::KnownToken;
+use bellwether_base::env::{Clock, Workers, World, random};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Unauthorized;
 
 use super::guessing::{Guessing, Turn};
 use super::tokens::{KEY_BYTES, Proof, Tokens};

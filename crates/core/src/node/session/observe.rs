@@ -1,9 +1,9 @@
 //! Data for people who watch a node: its state, its view of the other members, the end of its log,
 //! and the latest events.
 
-use crate::error::Result;
 use crate::node::consensus::events;
-use crate::types::MemberName;
+use bellwether_base::error::Result;
+use bellwether_base::types::MemberName;
 
 use super::{Session, Status};
 

@@ -6,10 +6,10 @@ use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
-use crate::error::Error;
 use crate::node::storage::mvcc::Reply;
-use crate::proto::log::{self, compare, precondition, txn_op};
-use crate::types::Revision;
+use bellwether_base::error::Error;
+use bellwether_base::proto::log::{self, compare, precondition, txn_op};
+use bellwether_base::types::Revision;
 
 pub use crate::node::storage::mvcc::{
     BACKUP_VERSION, Change, HistoryPage, HistoryReader, HistoryRow, KeyHistory, KeyRange, KeyValue,
@@ -80,10 +80,10 @@ pub struct Compare {
     pub with: With,
 }
 
-pub use crate::proto::log::permission::Kind as PermissionKind;
-pub use crate::proto::log::{AlarmKind, Comparison, Permission, Unauthorized};
-pub use crate::proto::peer::change_members_request::Change as MemberChange;
-pub use crate::proto::peer::{MemberAddress, NewMember, Unfit};
+pub use bellwether_base::proto::log::permission::Kind as PermissionKind;
+pub use bellwether_base::proto::log::{AlarmKind, Comparison, Permission, Unauthorized};
+pub use bellwether_base::proto::peer::change_members_request::Change as MemberChange;
+pub use bellwether_base::proto::peer::{MemberAddress, NewMember, Unfit};
 
 /// The compared property and the value to compare it with. A missing key has 0 for each number. It
 /// has no value, so every comparison of its value fails.

@@ -8,7 +8,7 @@ use crate::node::consensus::view::{MemberView, Summary, View};
 use crate::node::consensus::{Consensus, LARGE_PACKETS_LOST};
 use crate::node::health::no_leader;
 use crate::node::membership::changes::MemberStatus;
-use crate::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
+use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
 
 use super::Session;
 use super::ops::AlarmKind;

@@ -14,11 +14,11 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use prost::Message;
 
-use crate::env::Jwt;
-use crate::env::jwt::{Claims, Keys};
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::Users;
-use crate::proto::log::Unauthorized;
+use bellwether_base::env::Jwt;
+use bellwether_base::env::jwt::{Claims, Keys};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Unauthorized;
 
 pub const KEY_BYTES: usize = 32;
 
@@ -116,7 +116,7 @@ impl Tokens {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::random;
+    use bellwether_base::env::random;
 
     #[test]
     fn a_token_is_taken_only_as_it_was_made() {

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::env::random;
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::{Ask, ROOT, Users};
-use crate::proto::log::change_users::Change;
-use crate::proto::log::{ChangeUsers, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op};
+use bellwether_base::env::random;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::change_users::Change;
+use bellwether_base::proto::log::{
+    ChangeUsers, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op,
+};
 
 use super::login::hash_of;
 use super::ops::{Done, Permission, PermissionKind, UserChange};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::Ask;
 use crate::node::watch::limits::RETRY_AFTER;
 use crate::node::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
-use crate::proto::log::Unauthorized;
-use crate::types::{Consistency, Revision};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Unauthorized;
+use bellwether_base::types::{Consistency, Revision};
 
 use super::ops::KeyRange;
 use super::{Caller, ReadOptions, Session};

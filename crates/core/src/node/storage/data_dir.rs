@@ -14,9 +14,9 @@ use std::path::Path;
 
 use prost::Message;
 
-use crate::env::Disk;
-use crate::env::planted::{Bug, is_planted};
-use crate::proto::data::{Addresses, Identity, Peers};
+use bellwether_base::env::Disk;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::proto::data::{Addresses, Identity, Peers};
 
 /// The newest format that this version can read, and the format that it writes.
 pub const FORMAT: u32 = 1;
@@ -200,8 +200,8 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
-    use crate::proto::data::PeerRun;
+    use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_base::proto::data::PeerRun;
 
     fn identity(starts: u64) -> Identity {
         Identity { format: FORMAT, name: "node-1".to_owned(), starts, ..Identity::default() }

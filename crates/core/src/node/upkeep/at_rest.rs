@@ -6,7 +6,7 @@
 
 use std::io;
 
-use crate::env::Disk;
+use bellwether_base::env::Disk;
 
 /// The file is empty. Only its existence counts.
 const FILE: &str = "AT_REST";
@@ -35,7 +35,7 @@ mod tests {
     use rand::rngs::SmallRng;
 
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     /// A removed marker must not come back after a power failure: this run may have shown more than
     /// the table has.

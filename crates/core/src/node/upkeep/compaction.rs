@@ -20,8 +20,8 @@ use crate::config::Config;
 use crate::node::lease_clock::LeaseClock;
 use crate::node::storage::mvcc::Times;
 use crate::node::writes::Writes;
-use crate::proto::log::{Compact, command::Op};
-use crate::types::{Revision, Role};
+use bellwether_base::proto::log::{Compact, command::Op};
+use bellwether_base::types::{Revision, Role};
 
 use super::disk::DiskSpace;
 

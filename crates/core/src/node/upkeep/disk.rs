@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::env::Disk;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::election::{successor, transfer_view};
 use crate::node::health::Health;
 use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::Store;
-use crate::types::ElectionPolicy;
+use bellwether_base::env::Disk;
+use bellwether_base::types::ElectionPolicy;
 
 /// How often the size of the log is checked.
 const DISK_CHECK: Duration = Duration::from_secs(1);

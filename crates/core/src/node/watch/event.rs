@@ -4,8 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::node::storage::mvcc::{self, Change};
-use crate::proto::mvccpb::{Event, KeyValue, event::EventType};
-use crate::types::Revision;
+use bellwether_base::proto::mvccpb::{Event, KeyValue, event::EventType};
+use bellwether_base::types::Revision;
 
 /// One change of one key, as an encoded `mvccpb.Event`.
 #[derive(Clone, Debug)]

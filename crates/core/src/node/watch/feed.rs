@@ -9,7 +9,7 @@ use super::event::Encoded;
 use super::state::WatchState;
 use super::{Ended, Hub};
 use crate::node::storage::mvcc::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue, ReadError};
-use crate::types::LogId;
+use bellwether_base::types::LogId;
 
 /// The time between two checks whether the alarm of this node was lifted.
 const ALARM_CHECK_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::event::Encoded;
 use super::subject::Subject;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 pub struct Group {
     pub subject: Subject,

@@ -24,9 +24,9 @@ use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
 use super::{Delivery, Ended, RefusedWatch, WatchSpec};
-use crate::metrics::Metrics;
 use crate::node::storage::mvcc::HistoryReader;
-use crate::types::Revision;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::Revision;
 
 pub struct WatchState {
     limits: Limits,

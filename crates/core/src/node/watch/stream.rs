@@ -11,7 +11,7 @@ use super::event::Encoded;
 use super::state::{CatchUp, Next};
 use super::{CreatedWatch, Delivery, Ended, Hub, RefusedWatch, WatchSpec};
 use crate::node::storage::mvcc::{HistoryRow, ReadError};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// Watches that share one stream to a client. Dropping the stream ends them.
 pub struct WatchStream {

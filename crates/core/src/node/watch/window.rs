@@ -6,7 +6,7 @@ use slab::Slab;
 
 use super::group::Group;
 use super::limits::Limits;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 #[derive(Default)]
 pub struct Window {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::env::Clock;
 use crate::node::lease_clock::LeaseClock;
-use crate::proto::log::{Command, CommandBatch};
+use bellwether_base::env::Clock;
+use bellwether_base::proto::log::{Command, CommandBatch};
 
 use super::formats::format_of;
 

@@ -21,14 +21,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::error::{Error, Result};
 use crate::node::consensus::Consensus;
 use crate::node::storage::mvcc::Store;
-use crate::proto::log::command::Op;
-use crate::proto::log::{Caller, Command, caller};
-use crate::proto::{FIRST_FORMAT, peer as pb};
-use crate::types::MemberId;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::{Caller, Command, caller};
+use bellwether_base::proto::{FIRST_FORMAT, peer as pb};
+use bellwether_base::types::MemberId;
 
 /// The oldest format that this version writes.
 const OLDEST: u32 = 3;
@@ -182,7 +182,7 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::log::{ChangeUsers, Increment, Put};
+    use bellwether_base::proto::log::{ChangeUsers, Increment, Put};
 
     #[test]
     fn a_batch_has_the_oldest_format_that_all_its_commands_know() {

@@ -12,20 +12,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::error::{Error, Result};
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::ask::{Answer, Question};
 use crate::node::consensus::network::pool::{Lane, Peer};
 use crate::node::consensus::network::{refusal_kind, was_never_sent};
 use crate::node::health::not_leader;
-use crate::proto::peer::{self as pb, forward_reply};
-use crate::types::{Ack, LogId, MemberId, MemberName};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::peer::{self as pb, forward_reply};
+use bellwether_base::types::{Ack, LogId, MemberId, MemberName};
 
+use super::Writes;
 use super::formats::format_of;
 use super::queue::RETRY_AFTER;
 use super::request::{WriteOptions, WriteRequest, WritesDone};
-use super::{Writes, wire};
 
 /// Extra time for the answers of a leader that steps down. That leader has answered all its writes,
 /// but its answers may arrive after the first message of its successor.
@@ -186,6 +186,6 @@ fn decode_written(written: pb::Written) -> Result<WritesDone> {
     let leader = MemberName::parse(&written.leader).map_err(|why| Error::Unknown { why })?;
     let at = LogId { term: written.term, index: written.index };
     let acked = written.acked.iter().filter_map(|name| MemberName::parse(name).ok()).collect();
-    let replies = written.replies.into_iter().map(wire::decode_reply).collect::<Option<_>>();
+    let replies = written.replies.into_iter().map(|reply| reply.try_into().ok()).collect::<Option<_>>();
     Ok(WritesDone { at, replies: replies.ok_or_else(unknown_kind)?, leader, acked })
 }

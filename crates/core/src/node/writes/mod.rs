@@ -4,7 +4,7 @@
 //!    wait for their answer.
 //! 2. `queue` gathers the writes that wait into a batch.
 //! 3. `writer` proposes the batch as one log entry (`batch`) if this node is the leader. Otherwise
-//!    `forward` sends the batch to the leader, with the results encoded by `wire`.
+//!    `forward` sends the batch to the leader.
 //!
 //! `formats` keeps entries out of the log that some member could not read.
 
@@ -13,7 +13,6 @@ pub mod formats;
 mod forward;
 mod queue;
 mod request;
-mod wire;
 mod writer;
 
 use std::sync::Arc;
@@ -22,15 +21,15 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::error::{Error, Result};
-use crate::metrics::Metrics;
 use crate::node::health::{Health, not_leader};
 use crate::node::retry::once_led;
 use crate::node::storage::mvcc::Reply;
-use crate::proto::log::precondition::Is;
-use crate::proto::log::{Caller, Command, caller, command};
-use crate::types::{Ack, LogId, MemberName, Role};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::precondition::Is;
+use bellwether_base::proto::log::{Caller, Command, caller, command};
+use bellwether_base::types::{Ack, LogId, MemberName, Role};
 
 use self::formats::LogFormats;
 use self::queue::WriteQueue;

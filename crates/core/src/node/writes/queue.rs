@@ -18,9 +18,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::env::Timer;
-use crate::env::threads::{AnswerSender, answer_channel};
-use crate::error::{Error, Result};
+use bellwether_base::env::Timer;
+use bellwether_base::env::threads::{AnswerSender, answer_channel};
+use bellwether_base::error::{Error, Result};
 
 use super::request::{WriteRequest, WritesDone};
 use super::writer::Writer;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use prost::Message;
 
-use crate::env::planted::{Bug, is_planted};
-use crate::error::{Error, Result};
 use crate::node::storage::mvcc::{Reply, grows};
-use crate::proto::log::{Command, command};
-use crate::types::{Ack, LogId, MemberName};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::{Command, command};
+use bellwether_base::types::{Ack, LogId, MemberName};
 
 use super::formats::format_of;
 
@@ -137,7 +137,7 @@ fn payload_bytes(command: &Command) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::log::{ChangeUsers, Put, command::Op};
+    use bellwether_base::proto::log::{ChangeUsers, Put, command::Op};
 
     #[test]
     fn a_write_is_not_forwarded_with_one_that_an_older_leader_cannot_read() {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures::future::{Either, join_all};
 use tokio::time::Instant;
 
-use crate::env::threads::{AnswerSender, Answers};
-use crate::error::{Error, Result};
 use crate::node::consensus::types::PersistedSlot;
 use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::not_leader;
 use crate::node::narrate::writes::WriteStory;
 use crate::node::storage::mvcc::Store;
-use crate::proto::log::Command;
-use crate::types::{Ack, LogId, MemberId, MemberName, Role};
+use bellwether_base::env::threads::{AnswerSender, Answers};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Command;
+use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
 
 use super::batch::{Clocks, encode};
 use super::formats::Versions;

@@ -5,9 +5,9 @@ use tonic::{Code, Request, Status};
 use super::{Answer, Api, Result};
 use crate::node::session::Written;
 use crate::node::session::ops::{Done, Permission, PermissionKind, Unauthorized, UserChange};
-use crate::proto::authpb;
-use crate::proto::etcdserverpb::auth_server::Auth as Service;
-use crate::proto::etcdserverpb::*;
+use bellwether_base::proto::authpb;
+use bellwether_base::proto::etcdserverpb::auth_server::Auth as Service;
+use bellwether_base::proto::etcdserverpb::*;
 
 pub struct Auth(pub Api);
 

@@ -6,8 +6,8 @@ use super::{Answer, Api, Refused, Result};
 use crate::config::parse_node_url;
 use crate::node::MemberStatus;
 use crate::node::session::ops::{MemberAddress, MemberChange, NewMember};
-use crate::proto::etcdserverpb::cluster_server::Cluster as Service;
-use crate::proto::etcdserverpb::{
+use bellwether_base::proto::etcdserverpb::cluster_server::Cluster as Service;
+use bellwether_base::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse,

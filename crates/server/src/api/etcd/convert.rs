@@ -5,17 +5,17 @@ use crate::node::session::ops::{
     Compare, Comparison, Delete, KeyRange, KeyValue, Put, RangeQuery, RangeResult, RevisionBounds, Sort,
     SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
 };
-use crate::proto::etcdserverpb as pb;
-use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
+use bellwether_base::proto::etcdserverpb as pb;
+use bellwether_base::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use bellwether_base::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use bellwether_base::proto::etcdserverpb::request_op::Request;
+use bellwether_base::proto::etcdserverpb::response_op::Response;
+use bellwether_base::proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::proto::mvccpb;
-use crate::types::Revision;
+use bellwether_base::proto::mvccpb;
+use bellwether_base::types::Revision;
 
 pub fn range(request: RangeRequest) -> RangeQuery {
     // Every key has a higher revision, so a range with this upper bound is empty.

@@ -21,8 +21,8 @@ use super::range::RangeReply;
 use super::{Api, Result};
 use crate::api::credentials::KeptHead;
 use crate::api::surfaces::{self, Call};
-use crate::proto::etcdserverpb::RangeRequest;
 use crate::server::{ReplyBody, RequestBody};
+use bellwether_base::proto::etcdserverpb::RangeRequest;
 
 /// The size of a message's flag and length.
 pub(super) const PREFIX_BYTES: usize = 5;

@@ -5,7 +5,7 @@ use tower::ServiceExt;
 use super::*;
 use crate::api::Protocols;
 use crate::api::testing::leading_node;
-use crate::proto::etcdserverpb::{
+use bellwether_base::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, PutResponse, RangeRequest, TxnRequest,
 };
 

@@ -8,9 +8,9 @@ use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
 use crate::node::session::LinedUp;
 use crate::node::session::ops::TxnDone;
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::proto::v3electionpb::election_server::Election as Service;
-use crate::proto::v3electionpb::{
+use bellwether_base::proto::etcdserverpb::ResponseHeader;
+use bellwether_base::proto::v3electionpb::election_server::Election as Service;
+use bellwether_base::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };

@@ -2,8 +2,8 @@
 
 use tonic::{Code, Status};
 
-use crate::error::{Error, Refusal};
 use crate::node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
+use bellwether_base::error::{Error, Refusal};
 
 /// The reason for which a call is refused. The texts are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(Status::from(overloaded()).code(), Code::ResourceExhausted, "the twin");
         // clientv3 and jetcd end all watches after "no leader".
         let election = Refused::Other(Error::NoQuorum {
-            role: crate::types::Role::Follower,
+            role: bellwether_base::types::Role::Follower,
             why: "an election".to_owned(),
         });
         assert_eq!(Status::from(election.in_stream()).message(), "etcdserver: request timed out");

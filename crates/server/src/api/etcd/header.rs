@@ -1,8 +1,8 @@
 //! The header of every etcd reply.
 
 use crate::node::Session;
-use crate::proto::etcdserverpb::ResponseHeader;
-use crate::types::Revision;
+use bellwether_base::proto::etcdserverpb::ResponseHeader;
+use bellwether_base::types::Revision;
 
 use super::Api;
 

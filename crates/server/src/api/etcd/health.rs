@@ -7,9 +7,11 @@ use tonic::{Request, Response, Status};
 
 use super::long_calls::Replies;
 use super::{Answer, Api};
-use crate::proto::health::health_check_response::ServingStatus;
-use crate::proto::health::health_server::Health as Service;
-use crate::proto::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
+use bellwether_base::proto::health::health_check_response::ServingStatus;
+use bellwether_base::proto::health::health_server::Health as Service;
+use bellwether_base::proto::health::{
+    HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
+};
 
 /// How often a watch checks the state of the member.
 const LOOK: Duration = Duration::from_millis(500);

@@ -5,9 +5,9 @@ use tonic::Request;
 use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result, check, convert};
 use crate::node::session::ops::{Deleted, PutDone};
-use crate::proto::etcdserverpb::kv_server::Kv as Service;
-use crate::proto::etcdserverpb::request_op::Request as Operation;
-use crate::proto::etcdserverpb::{
+use bellwether_base::proto::etcdserverpb::kv_server::Kv as Service;
+use bellwether_base::proto::etcdserverpb::request_op::Request as Operation;
+use bellwether_base::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };

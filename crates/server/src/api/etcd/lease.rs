@@ -9,11 +9,11 @@ use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
 use crate::api::credentials::KeptHead;
 use crate::api::surfaces::params::{MAX_TTL_S, MIN_TTL_S};
-use crate::error::{Error, Refusal};
 use crate::node::session::LeaseState;
 use crate::node::session::ops::Granted;
-use crate::proto::etcdserverpb::lease_server::Lease as Service;
-use crate::proto::etcdserverpb::{
+use bellwether_base::error::{Error, Refusal};
+use bellwether_base::proto::etcdserverpb::lease_server::Lease as Service;
+use bellwether_base::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,

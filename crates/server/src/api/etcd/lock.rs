@@ -5,9 +5,9 @@ use tonic::Request;
 
 use super::{Answer, Api, Refused, Result};
 use crate::node::session::LinedUp;
-use crate::proto::etcdserverpb::DeleteRangeRequest;
-use crate::proto::v3lockpb::lock_server::Lock as Service;
-use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use bellwether_base::proto::etcdserverpb::DeleteRangeRequest;
+use bellwether_base::proto::v3lockpb::lock_server::Lock as Service;
+use bellwether_base::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 pub struct Lock(pub Api);
 

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::{Answer, Api, Refused, Result, requires_leader, timeout_of, within};
 use crate::api::credentials::Head;
 use crate::api::surfaces::{self, Call};
-use crate::error::Error;
+use bellwether_base::error::Error;
 
 /// The call whose requests are checked one by one: see `watch.rs`.
 const WATCH: &str = "Watch/Watch";

@@ -6,16 +6,16 @@ use tonic::{Request, Status};
 use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
 use crate::node::session::ops::{AlarmKind, BACKUP_VERSION, RaisedAlarm};
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::proto::etcdserverpb::maintenance_server::Maintenance as Service;
-use crate::proto::etcdserverpb::{
+use bellwether_base::proto::etcdserverpb::alarm_request::AlarmAction;
+use bellwether_base::proto::etcdserverpb::downgrade_request::DowngradeAction;
+use bellwether_base::proto::etcdserverpb::maintenance_server::Maintenance as Service;
+use bellwether_base::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
     HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
     StatusResponse,
 };
-use crate::types::{MemberId, Revision, Role};
+use bellwether_base::types::{MemberId, Revision, Role};
 
 /// The version of etcd whose interface this is.
 pub const ETCD_VERSION: &str = "3.7.3";

@@ -2,7 +2,7 @@
 
 use tonic_reflection::server::Builder;
 
-use crate::proto::ETCD_DESCRIPTORS;
+use bellwether_base::proto::ETCD_DESCRIPTORS;
 
 /// Serves both versions of the protocol, because older tools speak only `v1alpha`.
 pub fn router() -> axum::Router {

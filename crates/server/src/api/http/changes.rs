@@ -11,7 +11,7 @@ use super::{App, range, reply, watch};
 use crate::api::surfaces::Route;
 use crate::node::Session;
 use crate::node::session::ops::{Change, KeyRange, PageLimit};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The size of one step, which takes some hundred microseconds.
 const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };

@@ -9,7 +9,7 @@ use super::error::{ApiError, ApiResult};
 use super::{query, reply};
 use crate::api::surfaces::Route;
 use crate::node::session::{Session, WriteOptions};
-use crate::types::{Ack, Revision};
+use bellwether_base::types::{Ack, Revision};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

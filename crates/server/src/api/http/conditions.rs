@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, header};
 
 use super::error::ApiError;
 use crate::node::session::ops::Condition;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The condition that a write has for the key, if any.
 pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {

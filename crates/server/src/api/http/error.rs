@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use super::{percent, reply, sse};
-use crate::error::{Error, Refusal};
 use crate::node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
-use crate::types::{Revision, Role};
+use bellwether_base::error::{Error, Refusal};
+use bellwether_base::types::{Revision, Role};
 
 pub type ApiResult = Result<Response<Body>, ApiError>;
 type Text = Cow<'static, str>;
@@ -434,8 +434,8 @@ mod tests {
 
     use super::*;
     use crate::api::http::reply::body_of;
-    use crate::error::{LeaderHint, Refusal};
-    use crate::types::MemberName;
+    use bellwether_base::error::{LeaderHint, Refusal};
+    use bellwether_base::types::MemberName;
 
     async fn shown(error: Error, write: bool) -> (u16, Value) {
         let response = ApiError::from(error).into_response(write, false);

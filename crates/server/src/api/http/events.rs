@@ -20,7 +20,7 @@ use crate::node::session::Session;
 use crate::node::session::observe::{
     Event, EventKind, MESSAGE_KINDS, MessageKind, Observation, SentCounts, View, VoteAnswer,
 };
-use crate::types::{LogIndex, MemberName, Revision, Role, Term};
+use bellwether_base::types::{LogIndex, MemberName, Revision, Role, Term};
 
 /// The time between two looks at the node: as fast as a person can follow.
 const LOOK: Duration = Duration::from_millis(100);

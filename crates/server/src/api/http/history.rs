@@ -16,7 +16,7 @@ use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
 use crate::node::session::Session;
 use crate::node::session::ops::{HistoryQuery, KeyVersion};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -11,7 +11,7 @@ use super::{conditions, idempotency, key, query, reply};
 use crate::api::surfaces::Route;
 use crate::node::session::ops::{Increment, Incremented};
 use crate::node::session::{Session, Written};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -24,7 +24,7 @@ use crate::node::Leadership;
 use crate::node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
 use crate::node::session::{Session, Written};
 use crate::server::RequestBody;
-use crate::types::{Ack, MemberName, Revision};
+use bellwether_base::types::{Ack, MemberName, Revision};
 
 /// Bytes of a reply beyond its key and value.
 const REPLY_OVERHEAD_BYTES: usize = 256;

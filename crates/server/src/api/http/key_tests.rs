@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::http::reply::body_of;
-use crate::types::{LogId, MemberName, Role};
+use bellwether_base::types::{LogId, MemberName, Role};
 
 fn parts(headers: &[(&str, &str)]) -> Parts {
     let mut request = Request::builder().uri("/key/a");

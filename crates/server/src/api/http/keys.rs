@@ -11,7 +11,7 @@ use crate::api::surfaces::Route;
 use crate::node::Session;
 use crate::node::session::Written;
 use crate::node::session::ops::{Delete, Deleted, KeyRange, RangeQuery};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 #[derive(Serialize, JsonSchema)]
 pub struct KeysHead {

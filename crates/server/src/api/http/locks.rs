@@ -12,7 +12,7 @@ use super::queue::{self, Contender, HeldReply, Name, Served};
 use super::{App, query, reply};
 use crate::api::surfaces::Route;
 use crate::node::session::Session;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 const KIND: &str = "locks";
 

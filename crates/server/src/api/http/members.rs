@@ -14,7 +14,7 @@ use crate::config::parse_node_url;
 use crate::node::MemberStatus;
 use crate::node::session::Session;
 use crate::node::session::ops::{MemberAddress, MemberChange, NewMember};
-use crate::types::{LogIndex, MemberId};
+use bellwether_base::types::{LogIndex, MemberId};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -17,7 +17,7 @@ use http_body_util::BodyExt;
 
 use super::error::ApiError;
 use super::reply;
-use crate::error::Error;
+use bellwether_base::error::Error;
 
 /// The bytes of each body or reply that are not counted. 4,096 concurrent requests with this size hold 64
 /// MiB.

@@ -11,7 +11,7 @@ use super::leases::LeaseId;
 use super::percent;
 use crate::api::surfaces::Route;
 use crate::api::surfaces::params::{Param, Takes};
-use crate::types::{Ack, Consistency, Revision};
+use bellwether_base::types::{Ack, Consistency, Revision};
 
 /// The time to live that a write asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

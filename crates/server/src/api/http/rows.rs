@@ -19,7 +19,7 @@ use super::value::{self, ShownValue};
 use crate::api::long_reads::{LongReadQueue, Turn};
 use crate::config::Memory;
 use crate::node::session::ops::{KeyValue, Pace};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// Room for the fields before the rows: enough unless a key is very long.
 const HEAD_BYTES: usize = 256;

@@ -1,4 +1,4 @@
-//! `/metrics`: counters ([`crate::metrics`]), and gauges that are read at the moment of the scrape.
+//! `/metrics`: counters ([`bellwether_base::metrics`]), and gauges that are read at the moment of the scrape.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use super::scrape_etcd::EtcdFigures;
 use super::{reply, scrape_text};
 use crate::node::session::ops::StoreStats;
 use crate::node::{MemberStatus, Session, Status};
-use crate::types::Role;
+use bellwether_base::types::Role;
 
 const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn all_counters_can_be_scraped() {
-        let metrics = crate::metrics::Metrics::default();
+        let metrics = bellwether_base::metrics::Metrics::default();
         metrics.refuse("inflight");
         let mut registry = Registry::default();
         metrics.register(&mut registry);

@@ -16,7 +16,7 @@ use super::{query, reply};
 use crate::api::surfaces::Route;
 use crate::node::session::Session;
 use crate::server::event_source;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
 /// The id that makes a watch start again, whatever its `since` says.

@@ -13,7 +13,7 @@ use super::{query, reply, value};
 use crate::api::surfaces::Route;
 use crate::node::session::ops::StoreStats;
 use crate::node::{LogFormats, Session, Status};
-use crate::types::{LogIndex, Revision};
+use bellwether_base::types::{LogIndex, Revision};
 
 /// Keys in a reply without `limit`: as many as a terminal shows at a glance.
 const DEFAULT_KEYS: usize = 100;
@@ -147,7 +147,7 @@ fn status_reply<'a>(
 pub mod tests {
     use super::*;
     use crate::node::MemberStatus;
-    use crate::types::{MemberId, MemberName, Role};
+    use bellwether_base::types::{MemberId, MemberName, Role};
 
     /// A leader with one follower that lags by three entries.
     pub fn example() -> Status {

@@ -26,7 +26,7 @@ use crate::node::session::ops::{
 };
 use crate::node::session::{ReadOptions, Session, Written};
 use crate::server::RequestBody;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The body of a request.
 #[derive(Debug, Deserialize)]

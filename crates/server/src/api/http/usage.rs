@@ -14,7 +14,7 @@ use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
 use crate::node::Session;
 use crate::node::session::ops::{Pace, RangeQuery};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// Limit of parts in a reply. People do not read more, and the reply would grow with the number of keys.
 const MAX_PARTS: usize = 10_000;

@@ -26,13 +26,13 @@ use super::rows::Row;
 use super::{App, range, reply, sse};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
-use crate::error::Error;
 use crate::node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
 use crate::node::session::{ReadOptions, Session, Told, Watches};
 use crate::node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
-use crate::proto::mvccpb::Event;
-use crate::proto::mvccpb::event::EventType;
-use crate::types::{Consistency, Revision};
+use bellwether_base::error::Error;
+use bellwether_base::proto::mvccpb::Event;
+use bellwether_base::proto::mvccpb::event::EventType;
+use bellwether_base::types::{Consistency, Revision};
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
 /// longer, usually for a minute.
@@ -274,7 +274,7 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
-    use crate::proto::mvccpb;
+    use bellwether_base::proto::mvccpb;
 
     fn encoded(kind: EventType, key: &'static str, revision: i64) -> Bytes {
         let kv = mvccpb::KeyValue {

@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use crate::types::Term;
+use bellwether_base::types::Term;
 
 use super::super::timing::Timing;
 

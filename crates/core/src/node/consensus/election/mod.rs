@@ -20,7 +20,7 @@ mod traces;
 
 use std::time::Duration;
 
-use crate::types::{ElectionPolicy, MemberId, MemberName};
+use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
 
 pub use driver::{drive, transfer_view};
 

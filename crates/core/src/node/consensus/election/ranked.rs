@@ -67,7 +67,7 @@ fn is_my_turn(view: &ElectionView, order: Order) -> bool {
 mod tests {
     use super::super::tests::{LEASE, STEP, view};
     use super::*;
-    use crate::types::MemberId;
+    use bellwether_base::types::MemberId;
 
     /// The nodes that campaign in each step after the end of the lease.
     fn turns(order: Order, lost: Option<u64>, steps: u32) -> Vec<Vec<u64>> {

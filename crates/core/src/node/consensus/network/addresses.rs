@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::types::MemberId;
+use bellwether_base::types::MemberId;
 
 /// A member's new address. It counts only while the membership has the old one, because a later change of the
 /// membership is newer.

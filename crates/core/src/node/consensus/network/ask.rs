@@ -11,7 +11,7 @@ use tokio::task::AbortHandle;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
 
-use crate::proto::peer as pb;
+use bellwether_base::proto::peer as pb;
 
 use super::connection::Client;
 

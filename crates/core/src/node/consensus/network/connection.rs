@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::env::Net;
-use crate::metrics::{Counted, Traffic};
-use crate::proto::peer::peer_client::PeerClient;
-use crate::proto::peer::{Header, Ping};
+use bellwether_base::env::Net;
+use bellwether_base::metrics::{Counted, Traffic};
+use bellwether_base::proto::peer::peer_client::PeerClient;
+use bellwether_base::proto::peer::{Header, Ping};
 
 use super::super::timing::Timing;
 use super::MAX_MESSAGE_BYTES;

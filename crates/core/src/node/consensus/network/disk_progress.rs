@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::types::LogId;
+use bellwether_base::types::LogId;
 
 /// A disk that completes no write for this time, although it has some, is broken. The leader must learn that
 /// this node cannot write.

@@ -19,8 +19,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::env::random::rng;
-use crate::types::MemberName;
+use bellwether_base::env::random::rng;
+use bellwether_base::types::MemberName;
 
 use super::pool::Lane;
 

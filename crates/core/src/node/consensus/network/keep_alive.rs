@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::types::MemberId;
+use bellwether_base::types::MemberId;
 
 use super::super::Consensus;
 use super::super::types::Aim;

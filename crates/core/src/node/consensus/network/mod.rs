@@ -101,7 +101,7 @@ pub fn was_never_sent(status: &Status) -> bool {
 mod tests {
     use super::connection::Client;
     use super::*;
-    use crate::proto::peer::HelloRequest;
+    use bellwether_base::proto::peer::HelloRequest;
 
     #[tokio::test]
     async fn only_a_refused_connection_shows_that_nothing_was_sent() {

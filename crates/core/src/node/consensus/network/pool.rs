@@ -17,12 +17,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::env::Net;
-use crate::env::random::rng;
-use crate::metrics::Metrics;
-use crate::metrics::etcd::PeerMetrics;
-use crate::proto::peer::Header;
-use crate::types::{LogId, LogIndex, MemberId, Term};
+use bellwether_base::env::Net;
+use bellwether_base::env::random::rng;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::metrics::etcd::PeerMetrics;
+use bellwether_base::proto::peer::Header;
+use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
 
 use super::super::check_quorum::Restrictions;
 use super::super::events::Events;
@@ -502,16 +502,16 @@ impl PeerPool {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use crate::env::clock::SystemClock;
-    use crate::env::net::{self, BoxStream, Listener};
     use crate::node::consensus::timing::tests::DEFAULTS;
-    use crate::proto::peer::Run;
+    use bellwether_base::env::clock::SystemClock;
+    use bellwether_base::env::net::{self, BoxStream, Listener};
+    use bellwether_base::proto::peer::Run;
 
     use super::*;
 
     /// The pool of a node without faults.
     pub fn pool() -> (PeerPool, PeerNews) {
-        pool_on(Arc::new(crate::env::net::RealNet))
+        pool_on(Arc::new(bellwether_base::env::net::RealNet))
     }
 
     fn pool_on(net: Arc<dyn Net>) -> (PeerPool, PeerNews) {

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use crate::env::Timer;
-use crate::proto::peer as pb;
+use bellwether_base::env::Timer;
+use bellwether_base::proto::peer as pb;
 
 use super::super::timing::Timing;
 use super::super::types::{RaftLogId, from_raft_id};
@@ -188,9 +188,9 @@ mod tests {
     use super::super::ask::Answer;
     use super::super::pool::tests::pool;
     use super::*;
-    use crate::env::net::MEMBER_PREFACE;
     use crate::node::consensus::types::{Member, RaftVote};
-    use crate::types::MemberId;
+    use bellwether_base::env::net::MEMBER_PREFACE;
+    use bellwether_base::types::MemberId;
 
     /// Accepts every call, answers the first question, and reads nothing. Each call's path goes to `called`.
     async fn silent_peer(listener: TcpListener, called: mpsc::UnboundedSender<String>) {

@@ -14,8 +14,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::env::Workers;
-use crate::proto::peer as pb;
+use bellwether_base::env::Workers;
+use bellwether_base::proto::peer as pb;
 
 use super::super::state_machine::SnapshotData;
 use super::super::types::{

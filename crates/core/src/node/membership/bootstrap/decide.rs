@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::{ClusterId, Incarnation, MemberName};
+use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
 use super::founding::{Founder, FoundingSet};
 

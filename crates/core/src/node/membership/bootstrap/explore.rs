@@ -10,7 +10,7 @@ use hashbrown::{HashMap, HashSet};
 
 use super::decide::{Acquaintance, Answer, Begun, Me, NoAnswer, Step, decide, must_abandon};
 use super::founding::FoundingSet;
-use crate::types::{ClusterId, Incarnation, MemberName};
+use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
 const NODES: usize = 3;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use crate::node::consensus::types::{Aim, Member, decode_member};
-use crate::proto::log;
-use crate::types::{ClusterId, Incarnation, MemberId, MemberName};
+use bellwether_base::proto::log;
+use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
 
 /// One founder: a name, one life of its disk, and where it is reached.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use crate::node::consensus::{self, Consensus};
 use crate::node::health::{Exit, Health};
 use crate::node::storage::log::{Log, Vote};
-use crate::types::{ClusterId, Incarnation, MemberId};
+use bellwether_base::types::{ClusterId, Incarnation, MemberId};
 
 use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, decide, must_abandon};
 use super::founding::{FoundingSet, member_id};
@@ -247,10 +247,10 @@ mod tests {
 
     use super::*;
     use crate::config::{Config, Settings};
-    use crate::env::fake_disk::FakeDisk;
-    use crate::env::{Security, Threads, Workers, World, clock, net};
     use crate::node::Node;
     use crate::node::membership::bootstrap::founding::Founder;
+    use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_base::env::{Security, Threads, Workers, World, clock, net};
 
     #[derive(Parser)]
     struct Serve {

@@ -15,8 +15,8 @@ use crate::node::membership::bootstrap::decide::missing;
 use crate::node::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all};
 use crate::node::membership::hello::Hello;
 use crate::node::membership::join;
-use crate::proto::log::{EtcdData, Membership};
-use crate::types::{ClusterId, Incarnation};
+use bellwether_base::proto::log::{EtcdData, Membership};
+use bellwether_base::types::{ClusterId, Incarnation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
@@ -160,7 +160,7 @@ fn with_addresses(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::log::VoterSet;
+    use bellwether_base::proto::log::VoterSet;
 
     const NODES: usize = 3;
 

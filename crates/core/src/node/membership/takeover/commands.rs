@@ -10,18 +10,20 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
-use crate::env::random;
 use crate::node::membership::invalid;
 use crate::node::storage::log::{Entry, EntryKind};
 use crate::node::writes::formats::format_of;
-use crate::proto::etcdserverpb as pb;
-use crate::proto::etcdserverpb::AlarmType;
-use crate::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::proto::log::change_users::Change;
-use crate::proto::log::command::Op;
-use crate::proto::log::compare::With;
-use crate::proto::log::{self, AlarmKind, Caller, ChangeUsers, Command, CommandBatch, caller, txn_op};
-use crate::types::LogId;
+use bellwether_base::env::random;
+use bellwether_base::proto::etcdserverpb as pb;
+use bellwether_base::proto::etcdserverpb::AlarmType;
+use bellwether_base::proto::etcdserverpb::alarm_request::AlarmAction;
+use bellwether_base::proto::log::change_users::Change;
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::compare::With;
+use bellwether_base::proto::log::{
+    self, AlarmKind, Caller, ChangeUsers, Command, CommandBatch, caller, txn_op,
+};
+use bellwether_base::types::LogId;
 
 use super::members::MEMBER_CHANGE;
 use super::stopped::{StoppedEtcd, decode};

@@ -28,10 +28,10 @@ use std::io;
 use std::sync::Arc;
 
 use crate::config::Config;
-use crate::env::{Disk, World};
 use crate::node::storage::data_dir;
 use crate::node::storage::etcd::last_entry;
-use crate::proto::log::EtcdData;
+use bellwether_base::env::{Disk, World};
+use bellwether_base::proto::log::EtcdData;
 
 use super::directory::Directory;
 use super::identity::{Identity, Membership};

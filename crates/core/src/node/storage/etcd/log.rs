@@ -19,8 +19,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{incomplete, invalid, unfinished};
-use crate::env::{Disk, File};
-use crate::types::{LogId, LogIndex};
+use bellwether_base::env::{Disk, File};
+use bellwether_base::types::{LogId, LogIndex};
 
 const DIRECTORY: &str = "member/wal";
 const BUFFER_BYTES: usize = 1 << 20;
@@ -350,7 +350,7 @@ fn has_empty_sector(offset: u64, bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     const FIRST: &str = "member/wal/0000000000000000-0000000000000000.wal";
     const SECOND: &str = "member/wal/0000000000000001-0000000000000004.wal";

@@ -14,8 +14,8 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::incomplete;
-use crate::env::Disk;
-use crate::types::LogIndex;
+use bellwether_base::env::Disk;
+use bellwether_base::types::LogIndex;
 
 const DIRECTORY: &str = "member/snap";
 

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::incomplete;
-use crate::env::{Disk, File};
-use crate::types::LogIndex;
+use bellwether_base::env::{Disk, File};
+use bellwether_base::types::LogIndex;
 
 const PATH: &str = "member/snap/db";
 /// The time between two lines about the progress. A table of some gigabytes takes a minute.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::Entry;
-use crate::types::LogIndex;
+use bellwether_base::types::LogIndex;
 
 /// The approximate memory that an entry needs besides its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 64;

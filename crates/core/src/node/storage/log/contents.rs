@@ -8,7 +8,7 @@ use std::io;
 
 use super::format::{Checkpoint, Record};
 use super::{EntryKind, Vote};
-use crate::types::{LogId, LogIndex, Term};
+use bellwether_base::types::{LogId, LogIndex, Term};
 
 /// The place of one entry: the number of its frame, counted since the log was opened, and the
 /// position in that frame.

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use super::format::{self, Checkpoint};
 use super::segment::{self, Active, Beginning, Blank, Segment, SpareSlot};
 use super::state::{Failure, FramePlace, LogBatch, LogState, Work};
-use crate::env::planted::{Bug, is_planted};
-use crate::env::{Disk, Worker};
-use crate::metrics::Metrics;
-use crate::types::LogId;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::{Disk, Worker};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::LogId;
 
 /// Asks the flush worker to look for batches.
 pub(super) struct Wake;

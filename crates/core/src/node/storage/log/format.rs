@@ -13,7 +13,7 @@
 use std::io;
 
 use crate::node::storage::log::{EntryKind, Vote};
-use crate::types::LogId;
+use bellwether_base::types::LogId;
 
 /// The newest format of segments that this version can read, and the format that it writes.
 pub(super) const FORMAT: u32 = 1;

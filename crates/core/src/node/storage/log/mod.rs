@@ -51,9 +51,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::config::Config;
-use crate::env::{Disk, Worker, Workers};
-use crate::metrics::Metrics;
-use crate::types::{LogId, LogIndex, Term};
+use bellwether_base::env::{Disk, Worker, Workers};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{LogId, LogIndex, Term};
 use flush::{Flusher, MakeSpare, Wake};
 use read::Plan;
 pub use recover::FoundLog;

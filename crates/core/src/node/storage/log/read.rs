@@ -11,8 +11,8 @@ use super::recover::damaged;
 use super::segment::segment_path;
 use super::state::LogState;
 use super::{Entry, EntryKind};
-use crate::env::File;
-use crate::types::{LogId, LogIndex};
+use bellwether_base::env::File;
+use bellwether_base::types::{LogId, LogIndex};
 
 /// Neighbouring entries on disk are read together up to this size...
 const MAX_RUN_BYTES: u64 = 1 << 20;

@@ -23,9 +23,9 @@ use super::format::{
 };
 use super::segment::{self, Active, Beginning, DIRECTORY, Listing, Segment, SpareSlot, segment_path};
 use super::state::{FramePlace, Frames};
-use crate::env::blocks::{BLOCK_BYTES, Blocks};
-use crate::env::{Disk, File};
-use crate::types::LogId;
+use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
+use bellwether_base::env::{Disk, File};
+use bellwether_base::types::LogId;
 
 /// The bytes of a segment that are read at a time. A start must not need the memory of a whole segment:
 /// the container may have less.

@@ -12,8 +12,8 @@ use super::read::Plan;
 use super::recover::Reading;
 use super::segment::Listing;
 use super::state::LogState;
-use crate::env::Disk;
-use crate::types::LogIndex;
+use bellwether_base::env::Disk;
+use bellwether_base::types::LogIndex;
 
 pub struct Stretch(LogState);
 

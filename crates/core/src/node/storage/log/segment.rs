@@ -21,9 +21,9 @@ use parking_lot::Mutex;
 use rand::Rng;
 
 use super::format::{self, Checkpoint, SegmentHeader};
-use crate::env::blocks::{BLOCK_BYTES, Blocks};
-use crate::env::{Disk, File};
-use crate::types::LogIndex;
+use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
+use bellwether_base::env::{Disk, File};
+use bellwether_base::types::LogIndex;
 
 pub(super) const DIRECTORY: &str = "log";
 const SEGMENT_SUFFIX: &str = ".seg";
@@ -228,7 +228,7 @@ pub(super) fn adopt_spare(disk: &dyn Disk, listing: &Listing, bytes: u64) -> io:
 
 /// Makes a file of zeros. Everything but its directory entry is durable when this function returns.
 fn fill(disk: &dyn Disk, bytes: u64, blank: Blank) -> io::Result<Spare> {
-    let random = crate::env::random::rng().next_u64();
+    let random = bellwether_base::env::random::rng().next_u64();
     let filling = path(&format!("{random:016x}{FILLING_SUFFIX}"));
     let name = format!("{random:016x}{SPARE_SUFFIX}");
     let file = disk.open(&filling, true)?;
@@ -314,7 +314,8 @@ pub(super) fn begin(
             fill(disk, bytes, Blank::for_frames_of(frame_bytes))?
         }
     };
-    let header = SegmentHeader { number: beginning.number, epoch: crate::env::random::rng().next_u64() };
+    let header =
+        SegmentHeader { number: beginning.number, epoch: bellwether_base::env::random::rng().next_u64() };
     let mut start = format::segment_header(header);
     let mut frame = Vec::new();
     format::start_frame(&mut frame);

@@ -15,7 +15,7 @@ use super::contents::{Contents, Slot};
 use super::format::{self, Checkpoint};
 use super::segment::Segment;
 use super::{Entry, Flushed, Vote};
-use crate::types::{LogId, LogIndex};
+use bellwether_base::types::{LogId, LogIndex};
 
 /// A batch of this size is closed, and the next one is opened. The limit bounds the buffers that
 /// are kept, and the size of one write when the disk falls behind.

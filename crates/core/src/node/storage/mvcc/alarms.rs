@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use crate::error::Refusal;
-use crate::proto::log::{AlarmKind, Command, SetAlarm, Txn, command::Op, txn_op};
-use crate::types::MemberId;
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::log::{AlarmKind, Command, SetAlarm, Txn, command::Op, txn_op};
+use bellwether_base::types::MemberId;
 
 /// An alarm, and the member for which it was raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

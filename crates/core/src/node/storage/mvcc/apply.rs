@@ -20,13 +20,13 @@ use super::row::{Row, RowId};
 use super::state::{StoreState, read_row};
 use super::table::invalid;
 use super::types::{KeyRange, KeyValue, Lease, Reply};
-use crate::error::Refusal;
-use crate::proto::log::command::Op;
-use crate::proto::log::precondition::Is;
-use crate::proto::log::{
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::precondition::Is;
+use bellwether_base::proto::log::{
     Command, CommandBatch, Delete, Increment, LeaseExpire, LeaseGrant, Precondition, Put, Range, Txn, txn_op,
 };
-use crate::types::{MemberId, Revision};
+use bellwether_base::types::{MemberId, Revision};
 
 /// The number of rows that are read or changed under one lock: about 30 µs.
 const ROWS_A_LOCK: usize = if cfg!(test) { 2 } else { 16 };

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use redb::{DatabaseError, ReadableDatabase, StorageError};
 
 use super::table::{Meta, STATE_FILE, builder, invalid, read_meta, redb_error};
-use crate::env::File;
-use crate::env::scratch::Scratch;
+use bellwether_base::env::File;
+use bellwether_base::env::scratch::Scratch;
 
 /// The size of redb's page cache during the check, in bytes. Each page is needed only once, so the
 /// cache is small enough to fit into the processor's own cache.
@@ -146,8 +146,8 @@ mod tests {
     use redb::StorageBackend;
 
     use super::*;
-    use crate::env::Disk;
-    use crate::env::fake_disk::FakeDisk;
+    use bellwether_base::env::Disk;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     #[test]
     fn windows_show_what_the_file_holds() {

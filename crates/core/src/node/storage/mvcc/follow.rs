@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use super::pins::Pin;
 use super::state::{SharedStore, StoreState};
 use super::types::{HistoryPage, HistoryRow, KeyValue, PageLimit, ReadError};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// A position in the history, from which a client continues to read. While a reader stays at one
 /// position, compacted rows stay on the disk.

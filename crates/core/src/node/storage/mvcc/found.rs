@@ -6,8 +6,8 @@ use super::check;
 use super::checkpoint::{self, Checkpoint};
 use super::table::STATE_FILE;
 use super::types::AppliedState;
-use crate::env::{Disk, Workers};
-use crate::types::Revision;
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::types::Revision;
 
 pub struct FoundTable {
     pub applied: AppliedState,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::env::File;
 use crate::node::storage::mvcc::row::RowId;
 use crate::node::storage::mvcc::table::invalid;
 use crate::node::storage::mvcc::types::Lease;
+use bellwether_base::env::File;
 use prost::encoding::{decode_varint, encode_varint};
 
 /// A type of stream: the bytes at its beginning, and its name in errors.

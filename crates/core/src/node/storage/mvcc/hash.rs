@@ -25,7 +25,7 @@ use super::state::SharedStore;
 use super::table::{AnswersRange, RowsRange, View, redb_error};
 use super::tail::TailEntry;
 use super::types::{AppliedMembership, AppliedState, Lease, ReadError};
-use crate::types::{LogId, MemberId, Revision};
+use bellwether_base::types::{LogId, MemberId, Revision};
 
 pub type StateHash = [u8; 32];
 

@@ -28,10 +28,10 @@ use prost::Message;
 use super::apply::Applying;
 use super::table::invalid;
 use super::types::Reply;
-use crate::error::Refusal;
-use crate::proto::log::{Command, Idempotency};
-use crate::proto::peer;
-use crate::types::Revision;
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::log::{Command, Idempotency};
+use bellwether_base::proto::peer;
+use bellwether_base::types::Revision;
 
 /// How long an answer is remembered, in milliseconds on the lease clock: longer than any client
 /// repeats a request.

@@ -25,7 +25,7 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
 use super::types::KeyRange;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The newest version of a key, with all that is needed to make the next version without the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

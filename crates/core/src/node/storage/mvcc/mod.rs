@@ -78,6 +78,7 @@ mod times;
 mod txn;
 mod types;
 mod users;
+mod wire;
 mod worker;
 
 #[cfg(test)]
@@ -108,13 +109,13 @@ pub use types::{
 };
 pub use users::{Ask, ROOT, Users, Who};
 
-use crate::env::workers::Worker;
-use crate::env::{Disk, Workers};
-use crate::metrics::Metrics;
-use crate::metrics::etcd::Pending;
-use crate::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
-use crate::types::{LogId, LogIndex, Revision};
 use apply::Applying;
+use bellwether_base::env::workers::Worker;
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::metrics::etcd::Pending;
+use bellwether_base::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
+use bellwether_base::types::{LogId, LogIndex, Revision};
 use state::{SharedStore, StoreState};
 use table::Table;
 use worker::{FLUSH_EARLY_BYTES, Job};

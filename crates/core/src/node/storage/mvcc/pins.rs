@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::state::SharedStore;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 #[derive(Default)]
 pub(super) struct Pins {

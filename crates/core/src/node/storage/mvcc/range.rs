@@ -18,7 +18,7 @@ use super::scan::Scan;
 use super::state::{SharedStore, StoreState};
 use super::table::View;
 use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// Decides when a long read may take its next step.
 pub trait Pace: Sync {

@@ -10,7 +10,7 @@ use super::scan::Found;
 use super::state::{SharedStore, StoreState};
 use super::table::{View, redb_error};
 use super::types::{HistoryPage, HistoryRow, KeyHistory, KeyValue, KeyVersion, PageLimit, ReadError};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 impl SharedStore {
     pub fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<KeyValue>, ReadError> {

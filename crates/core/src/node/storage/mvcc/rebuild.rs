@@ -11,7 +11,7 @@ use redb::ReadableTable as _;
 
 use super::row::RowId;
 use super::table::{Table, View, redb_error};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
 const STEP_BYTES: usize = if cfg!(test) { 10_000 } else { 4 * 1024 * 1024 };

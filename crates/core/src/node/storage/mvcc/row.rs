@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::types::{Change, HistoryRow, KeyValue};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The id of a row: its revision, and its number among the changes that one command made at that
 /// revision.

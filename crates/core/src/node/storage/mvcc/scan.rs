@@ -19,7 +19,7 @@ use super::sort::{Sorted, Sorter};
 use super::state::StoreState;
 use super::table::View;
 use super::types::{KeyRange, KeyValue, RangeQuery, RevisionBounds, SortBy};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The number of keys that are searched under one lock of the state: about 40 µs.
 const KEYS_A_LOCK: usize = if cfg!(test) { 5 } else { 256 };

@@ -21,10 +21,10 @@ use super::table::{Meta, View, redb_error};
 use super::tail::{Tail, TailEntry};
 use super::times::Times;
 use super::types::{AppliedState, KeyValue, ReadError};
-use crate::env::Disk;
-use crate::env::workers::Workers;
-use crate::metrics::Metrics;
-use crate::types::{LogId, LogIndex, Revision};
+use bellwether_base::env::Disk;
+use bellwether_base::env::workers::Workers;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{LogId, LogIndex, Revision};
 
 /// The number of rows that one step reads from the table while the previous step fills the index.
 const VERSIONS_A_STEP: usize = 500;

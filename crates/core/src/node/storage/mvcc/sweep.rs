@@ -35,7 +35,7 @@ use redb::ReadableTable as _;
 use super::row::{RowId, RowRef};
 use super::state::SharedStore;
 use super::table::{Meta, RowsWriter, redb_error};
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 
 /// The number of rows that one step looks at: about ten milliseconds of work. Tests use short
 /// steps, so that a few rows are enough for several steps.

@@ -24,11 +24,11 @@ use super::sweep::Sweep;
 use super::times::Moment;
 use super::types::{AppliedMembership, AppliedState, KeyValue, Lease};
 use super::users::Users;
-use crate::env::random::rng;
-use crate::env::{Disk, File};
 pub(super) use crate::node::storage::invalid;
-use crate::proto::log;
-use crate::types::{LogId, Revision};
+use bellwether_base::env::random::rng;
+use bellwether_base::env::{Disk, File};
+use bellwether_base::proto::log;
+use bellwether_base::types::{LogId, Revision};
 
 pub(super) const STATE_FILE: &str = "state.redb";
 /// A database that is being made. The file is renamed to [`STATE_FILE`] once it is complete and on

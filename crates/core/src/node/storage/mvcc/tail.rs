@@ -15,7 +15,7 @@ use super::leases::LeaseChange;
 use super::row::{Row, RowId};
 use super::times::MomentChange;
 use super::types::AppliedState;
-use crate::types::{LogIndex, MemberId, Revision};
+use bellwether_base::types::{LogIndex, MemberId, Revision};
 
 /// The approximate memory that a row needs besides its key and value, in bytes.
 const ROW_OVERHEAD_BYTES: u64 = 128;

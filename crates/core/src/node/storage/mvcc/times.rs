@@ -14,7 +14,7 @@
 //! So the times of a whole year take at most 6 MB, and no compaction has to remove them.
 
 use super::table::invalid;
-use crate::types::Revision;
+use bellwether_base::types::Revision;
 use std::io;
 
 /// The least distance between two moments.

@@ -28,11 +28,11 @@ use super::state::{SharedStore, StoreState};
 use super::types::{
     KeyRange, KeyValue, RangeQuery, RangeResult, ReadError, Reply, RevisionBounds, Sort, SortBy,
 };
-use crate::error::Refusal;
-use crate::proto::log::compare::With;
-use crate::proto::log::txn_op::Op;
-use crate::proto::log::{self as pb, Compare, Comparison, Delete, Put, Txn};
-use crate::types::Revision;
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::log::compare::With;
+use bellwether_base::proto::log::txn_op::Op;
+use bellwether_base::proto::log::{self as pb, Compare, Delete, Put, Txn};
+use bellwether_base::types::Revision;
 
 /// A transaction with its branches chosen.
 pub(super) struct Plan<'a> {
@@ -346,17 +346,6 @@ fn compares(compare: &Compare, kv: KeyValue) -> io::Result<bool> {
     let KeyValue { version, create_revision, mod_revision, .. } = kv;
     Compared { version, create_revision, mod_revision, lease: || kv.lease, value: || Ok(kv.value) }
         .admit(compare)
-}
-
-impl Comparison {
-    fn admits(self, ordering: Ordering) -> bool {
-        match self {
-            Comparison::Equal => ordering.is_eq(),
-            Comparison::Greater => ordering.is_gt(),
-            Comparison::Less => ordering.is_lt(),
-            Comparison::NotEqual => ordering.is_ne(),
-        }
-    }
 }
 
 impl From<&pb::Range> for RangeQuery {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::alarms::Alarms;
 use super::row::RowId;
 use super::users::Users;
-use crate::error::Refusal;
-use crate::types::{LogId, Revision};
+use bellwether_base::error::Refusal;
+use bellwether_base::types::{LogId, Revision};
 
 /// One version of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,9 +21,9 @@ use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
 use super::table::{Meta, STATE_FILE, Table, View};
 use super::tail::TailEntry;
-use crate::env::Workers;
-use crate::env::planted::{Bug, is_planted};
-use crate::env::workers::Worker;
+use bellwether_base::env::Workers;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::workers::Worker;
 
 /// How long applied rows gather in the tail before a flush. Each flush costs two fsyncs, during
 /// which the log waits, and writes some pages that the next flush writes again.

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use crate::node::storage::mvcc::StateHash;
-use crate::types::{MemberId, MemberName};
+use bellwether_base::types::{MemberId, MemberName};
 
 /// One member's answer about its state.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -31,16 +31,16 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::env::Workers;
-use crate::metrics::Metrics;
 use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::{Alarm, Health, list};
 use crate::node::membership::hello::LocalNode;
 use crate::node::storage::mvcc::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 use crate::node::writes::batch::{self, Clocks};
-use crate::proto::log::{Command, StateCheck, command};
-use crate::proto::peer::state_hash_reply::Result as Answer;
-use crate::types::{LogId, LogIndex, Role};
+use bellwether_base::env::Workers;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::{Command, StateCheck, command};
+use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
+use bellwether_base::types::{LogId, LogIndex, Role};
 
 use self::judge::Verdict;
 

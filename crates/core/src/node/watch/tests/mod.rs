@@ -12,12 +12,14 @@ use prost::Message;
 use super::limits::Limits;
 use super::stream::StreamStep;
 use super::*;
-use crate::env::Workers;
-use crate::env::fake_disk::FakeDisk;
 use crate::node::storage::mvcc::KeyRange;
-use crate::proto::log::{Command, CommandBatch, Compact, Delete, Put, Txn, TxnOp, command::Op, txn_op};
-use crate::proto::mvccpb::{Event, event::EventType};
-use crate::types::LogId;
+use bellwether_base::env::Workers;
+use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::proto::log::{
+    Command, CommandBatch, Compact, Delete, Put, Txn, TxnOp, command::Op, txn_op,
+};
+use bellwether_base::proto::mvccpb::{Event, event::EventType};
+use bellwether_base::types::LogId;
 
 impl Default for Limits {
     fn default() -> Self {

@@ -18,7 +18,7 @@ use super::json::Method;
 use super::reply;
 use crate::api::etcd::GRPC_TIMEOUT;
 use crate::api::etcd::direct::{NOT_COMPRESSED, PREFIX_BYTES};
-use crate::env::net::Remote;
+use bellwether_base::env::net::Remote;
 
 /// The prefix of headers that become metadata of the call.
 const METADATA_PREFIX: &str = "grpc-metadata-";

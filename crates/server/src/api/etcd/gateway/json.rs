@@ -7,7 +7,7 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
 
 use super::document::Document;
-use crate::proto::ETCD_DESCRIPTORS;
+use bellwether_base::proto::ETCD_DESCRIPTORS;
 
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(ETCD_DESCRIPTORS).unwrap_or_default());

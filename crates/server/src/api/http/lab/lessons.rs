@@ -11,9 +11,9 @@ use super::{lab, named};
 use crate::api::http::error::ApiResult;
 use crate::api::http::reply;
 use crate::api::surfaces::Route;
-use crate::env::supervisor::NodeAction;
 use crate::lab::lessons::{self, Lesson};
 use crate::node::Session;
+use bellwether_base::env::supervisor::NodeAction;
 
 #[derive(Serialize)]
 struct NamedLesson {

@@ -10,10 +10,10 @@ use super::{lab, read};
 use crate::api::http::error::{ApiError, ApiResult};
 use crate::api::http::memory::Budget;
 use crate::api::http::reply;
-use crate::env::threads::compute_for;
 use crate::node::Session;
 use crate::node::session::lab::{Armed, Fault};
 use crate::server::RequestBody;
+use bellwether_base::env::threads::compute_for;
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -11,9 +11,9 @@ use crate::api::http::error::{ApiError, ApiResult};
 use crate::api::http::memory::Budget;
 use crate::api::http::reply;
 use crate::api::surfaces::Route;
-use crate::env::supervisor::{Done, NodeAction, NodeProcess, Request};
 use crate::node::Session;
 use crate::server::RequestBody;
+use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, Request};
 
 #[derive(Serialize)]
 struct Nodes {

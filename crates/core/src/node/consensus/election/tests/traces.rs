@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::types::{ElectionPolicy, MemberId, MemberName};
+use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
 
 use super::tests::{LEASE, STEP};
 use super::{Decision, ElectionView, Fitness, Voter, decide};

@@ -211,7 +211,7 @@ enum Script {
 /// Runs a script up to a power cut and starts the log again. Another power cut interrupts the first
 /// start. Returns `None` if the script ended before the first power cut.
 fn crash_at(disk: &FakeDisk, operations: u64, seed: u64, which: Script) -> Option<Result<(), String>> {
-    crate::env::random::seed(Some(seed));
+    bellwether_base::env::random::seed(Some(seed));
     let mut rng = SmallRng::seed_from_u64(seed);
     let scale = scale(seed);
     simulate(async {

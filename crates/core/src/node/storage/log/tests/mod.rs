@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::env::File;
-use crate::env::fake_disk::FakeDisk;
+use bellwether_base::env::File;
+use bellwether_base::env::fake_disk::FakeDisk;
 
 /// So small that a few appends need the next segment.
 const SEGMENT_BYTES: u64 = 2048;
@@ -220,7 +220,7 @@ fn entries_that_do_not_follow_are_refused_and_change_nothing() {
 #[test]
 fn the_log_works_with_threads_and_real_files() {
     let dir = tempfile::tempdir().expect("a directory");
-    let world = crate::env::World::real(dir.path(), Some(0)).expect("a world");
+    let world = bellwether_base::env::World::real(dir.path(), Some(0)).expect("a world");
     let open = || Log::open(world.disk.clone(), &world.workers, OPTIONS, Arc::default()).expect("open");
     simulate(async {
         let log = open();

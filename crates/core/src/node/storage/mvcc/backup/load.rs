@@ -13,8 +13,6 @@ use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, KEYS, LEASES, META,
     OUR_USERS, REVISION_BYTES, ROLES, SWEPT, TOMBSTONE, USERS, take_revision,
 };
-use crate::env::workers::Workers;
-use crate::env::{Disk, random};
 use crate::node::storage::mvcc::index::{Latest, Unordered};
 use crate::node::storage::mvcc::part::{Filling, Part};
 use crate::node::storage::mvcc::row::{Row, RowId};
@@ -22,9 +20,11 @@ use crate::node::storage::mvcc::sweep::Sweep;
 use crate::node::storage::mvcc::table::{Meta, Table, Writer, invalid};
 use crate::node::storage::mvcc::types::{AppliedMembership, AppliedState, Lease};
 use crate::node::storage::mvcc::users::Users;
-use crate::proto::log;
-use crate::proto::mvccpb::KeyValue;
-use crate::types::{LogId, Revision};
+use bellwether_base::env::workers::Workers;
+use bellwether_base::env::{Disk, random};
+use bellwether_base::proto::log;
+use bellwether_base::proto::mvccpb::KeyValue;
+use bellwether_base::types::{LogId, Revision};
 
 /// The number of bytes that are read at once to compute the hash.
 const HASH_STEP: usize = 1 << 20;
@@ -281,7 +281,7 @@ impl<R: ReadAt> BackupFile<R> {
             users,
             was_compacted: compacted > 0,
             // A new cluster has no earlier version to go back to.
-            format: crate::proto::BATCH_FORMAT,
+            format: bellwether_base::proto::BATCH_FORMAT,
             ..AppliedState::default()
         };
         Ok(Meta::new(&applied, begins_at, compacted, Sweep::default(), 0).in_new_table())
@@ -346,8 +346,8 @@ mod tests {
     use bellwether_fuzz::{explore, mutate};
 
     use super::*;
-    use crate::env::fake_disk::FakeDisk;
     use crate::node::storage::mvcc::backup::put_revision;
+    use bellwether_base::env::fake_disk::FakeDisk;
 
     type Item = (Vec<u8>, Vec<u8>);
 

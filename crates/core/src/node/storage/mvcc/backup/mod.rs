@@ -82,7 +82,7 @@ struct EtcdRole {
     #[prost(bytes = "vec", tag = "1")]
     name: Vec<u8>,
     #[prost(message, repeated, tag = "2")]
-    permissions: Vec<crate::proto::log::Permission>,
+    permissions: Vec<bellwether_base::proto::log::Permission>,
 }
 
 /// Appends the id of a change as etcd writes it: `revision_sub`, big-endian, so that the ids sort.

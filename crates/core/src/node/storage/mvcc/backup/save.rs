@@ -13,12 +13,12 @@ use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
     HASH_BYTES, KEYS, LEASES, META, OUR_USERS, ROLES, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
-use crate::env::workers::Workers;
 use crate::node::storage::mvcc::row::{RowId, RowRef};
 use crate::node::storage::mvcc::table::{RowsRange, View, redb_error};
-use crate::proto::log;
-use crate::proto::mvccpb::KeyValue;
-use crate::types::Revision;
+use bellwether_base::env::workers::Workers;
+use bellwether_base::proto::log;
+use bellwether_base::proto::mvccpb::KeyValue;
+use bellwether_base::types::Revision;
 
 /// The table as of its last flush, while writes go on. All backups from the same source have the
 /// same bytes.

@@ -28,7 +28,7 @@ pub(super) use read::{Checkpoint, read};
 pub(super) use write::Writing;
 
 use super::row::RowId;
-use crate::env::Disk;
+use bellwether_base::env::Disk;
 
 pub(super) const CHECKPOINT_FILE: &str = "state.index";
 /// A checkpoint that is being written. The file is renamed to [`CHECKPOINT_FILE`] once it is

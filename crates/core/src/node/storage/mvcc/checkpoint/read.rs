@@ -6,8 +6,6 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, record};
-use crate::env::Disk;
-use crate::env::workers::Workers;
 use crate::node::storage::mvcc::frame::{self, Kind};
 use crate::node::storage::mvcc::index::{History, Key, Older, Unordered};
 use crate::node::storage::mvcc::leases::Leases;
@@ -15,7 +13,9 @@ use crate::node::storage::mvcc::row::RowId;
 use crate::node::storage::mvcc::state::StoreState;
 use crate::node::storage::mvcc::sweep::Sweep;
 use crate::node::storage::mvcc::table::{View, invalid};
-use crate::types::Revision;
+use bellwether_base::env::Disk;
+use bellwether_base::env::workers::Workers;
+use bellwether_base::types::Revision;
 
 /// A complete and undamaged checkpoint, which may still not belong to the table.
 pub struct Checkpoint {

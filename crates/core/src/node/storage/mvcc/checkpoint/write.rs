@@ -7,12 +7,12 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, NEW_CHECKPOINT_FILE, record};
-use crate::env::{Disk, File};
 use crate::node::storage::mvcc::frame::{self, Kind};
 use crate::node::storage::mvcc::index::{History, Latest, Older};
 use crate::node::storage::mvcc::state::{SharedStore, StoreState};
 use crate::node::storage::mvcc::table::View;
-use crate::types::Revision;
+use bellwether_base::env::{Disk, File};
+use bellwether_base::types::Revision;
 
 /// The size of a complete part, in raw bytes. One step writes one part, which takes a few
 /// milliseconds.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
-use crate::env::planted::{Bug, is_planted};
 use crate::node::storage::mvcc::frame::{self, Footer, Kind};
 use crate::node::storage::mvcc::row::RowId;
 use crate::node::storage::mvcc::table::{AnswersRange, RowsRange, View, redb_error};
 use crate::node::storage::mvcc::times;
 use crate::node::storage::mvcc::types::{AppliedState, Lease};
+use bellwether_base::env::planted::{Bug, is_planted};
 
 /// The size of a complete part, in raw bytes. A part is large enough to compress well, and small
 /// enough for a single message.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use crate::env::{Disk, File};
 use crate::node::storage::mvcc::frame::{self, Footer, Kind};
 use crate::node::storage::mvcc::idempotency::AnswerHead;
 use crate::node::storage::mvcc::part::{Filling, Part};
@@ -13,6 +12,7 @@ use crate::node::storage::mvcc::row::{RowId, RowRef};
 use crate::node::storage::mvcc::table::{Meta, Table, invalid};
 use crate::node::storage::mvcc::times;
 use crate::node::storage::mvcc::types::{AppliedState, Lease};
+use bellwether_base::env::{Disk, File};
 
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
 pub(in crate::node::storage::mvcc) const INCOMING_FILE: &str = "snapshot.incoming";

@@ -1,7 +1,7 @@
 //! Tests of backups, of their restore, and of damaged backups.
 
 use super::*;
-use crate::env::workers::Workers;
+use bellwether_base::env::workers::Workers;
 
 fn backed_up(store: &Store) -> Vec<u8> {
     let mut backup =

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::node::storage::mvcc::idempotency::{MOST_ANSWERS, REMEMBERED_MS};
-use crate::proto::log::{AlarmKind, SetAlarm};
+use bellwether_base::proto::log::{AlarmKind, SetAlarm};
 
 fn replayed(first: &Reply) -> Reply {
     Reply::Replayed(Box::new(first.clone()))

@@ -2,7 +2,7 @@
 //! compacted. Random histories with marks are in `properties`.
 
 use super::*;
-use crate::types::MemberId;
+use bellwether_base::types::MemberId;
 
 /// Reads a whole marked state, and returns its hash.
 pub fn hash(marked: MarkedState) -> StateHash {

@@ -22,13 +22,13 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use super::*;
-use crate::env::fake_disk::FakeDisk;
-use crate::error::Refusal;
-use crate::proto::BATCH_FORMAT;
-use crate::proto::log::command::Op;
-use crate::proto::log::compare::With;
-use crate::proto::log::precondition::Is;
-use crate::proto::log::{
+use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::BATCH_FORMAT;
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::compare::With;
+use bellwether_base::proto::log::precondition::Is;
+use bellwether_base::proto::log::{
     self as pb, Command, Compact, Compare, Delete, Idempotency, Increment, LeaseExpire, LeaseGrant,
     LeaseRenew, LeaseRevoke, LeaseTick, Precondition, Put, StateCheck, TxnOp, txn_op,
 };

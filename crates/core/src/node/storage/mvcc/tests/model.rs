@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::node::storage::mvcc::idempotency::{MOST_ANSWER_BYTES, MOST_ANSWERS, REMEMBERED_MS};
 use crate::node::storage::mvcc::types::Change;
-use crate::proto::peer;
+use bellwether_base::proto::peer;
 use prost::Message;
 
 /// The answer to a command with an idempotency key.

@@ -9,8 +9,8 @@
 
 use crate::node::storage::mvcc::state::StoreState;
 use crate::node::storage::mvcc::types::KeyRange;
-use crate::proto::log::command::Op;
-use crate::proto::log::{self, Command, Delete, Put, Txn, Unauthorized, txn_op};
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::{self, Command, Delete, Put, Txn, Unauthorized, txn_op};
 
 use super::{Rights, Users};
 

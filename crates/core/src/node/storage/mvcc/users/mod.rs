@@ -18,8 +18,10 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
-use crate::proto::log::change_users::Change;
-use crate::proto::log::{self, ChangeUsers, Permission, Role, RolePermission, Unauthorized, User, UserRole};
+use bellwether_base::proto::log::change_users::Change;
+use bellwether_base::proto::log::{
+    self, ChangeUsers, Permission, Role, RolePermission, Unauthorized, User, UserRole,
+};
 
 pub use judge::{Ask, Who};
 pub use rights::Rights;
@@ -107,7 +109,7 @@ impl Users {
         let first = || log::Users { revision: FIRST_REVISION, ..log::Users::default() };
         let mut all = self.all().cloned().unwrap_or_else(first);
         let change = change.change.as_ref().ok_or(Unauthorized::InvalidManagement)?;
-        if all.change(change)? {
+        if Edit(&mut all).change(change)? {
             all.revision += 1;
         }
         *self = Self::of(all);
@@ -123,12 +125,15 @@ fn role_place(roles: &[Role], name: &str) -> Result<usize, usize> {
     roles.binary_search_by(|role| role.name.as_str().cmp(name))
 }
 
-impl log::Users {
+/// A change of the users that is under way.
+struct Edit<'a>(&'a mut log::Users);
+
+impl Edit<'_> {
     /// Applies a change. Returns whether the change makes a new revision.
     fn change(&mut self, change: &Change) -> Result<bool, Unauthorized> {
         match change {
             Change::Enable(token_key) => self.enable(token_key),
-            Change::Disable(_) => Ok(std::mem::take(&mut self.enabled)),
+            Change::Disable(_) => Ok(std::mem::take(&mut self.0.enabled)),
             Change::AddUser(user) => self.add_user(user),
             Change::DeleteUser(name) => self.delete_user(name),
             Change::ChangePassword(user) => self.change_password(user),
@@ -146,25 +151,25 @@ impl log::Users {
     }
 
     fn user(&mut self, name: &str) -> Result<&mut User, Unauthorized> {
-        let place = user_place(&self.users, name).map_err(|_| Unauthorized::UserNotFound)?;
-        self.users.get_mut(place).ok_or(Unauthorized::UserNotFound)
+        let place = user_place(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
+        self.0.users.get_mut(place).ok_or(Unauthorized::UserNotFound)
     }
 
     fn role(&mut self, name: &str) -> Result<&mut Role, Unauthorized> {
-        let place = role_place(&self.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
-        self.roles.get_mut(place).ok_or(Unauthorized::RoleNotFound)
+        let place = role_place(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
+        self.0.roles.get_mut(place).ok_or(Unauthorized::RoleNotFound)
     }
 
     fn enable(&mut self, token_key: &[u8]) -> Result<bool, Unauthorized> {
-        if self.enabled {
+        if self.0.enabled {
             return Ok(false);
         }
         let root = self.user(ROOT).map_err(|_| Unauthorized::RootUserMissing)?;
         if !root.roles.iter().any(|role| role == ROOT) {
             return Err(Unauthorized::RootRoleMissing);
         }
-        self.enabled = true;
-        self.token_key = token_key.to_vec().into();
+        self.0.enabled = true;
+        self.0.token_key = token_key.to_vec().into();
         Ok(false)
     }
 
@@ -172,23 +177,23 @@ impl log::Users {
         if user.name.is_empty() {
             return Err(Unauthorized::UserEmpty);
         }
-        let Err(place) = user_place(&self.users, &user.name) else { return Err(Unauthorized::UserExists) };
-        let since = self.revision + 1;
-        self.users.insert(place, User { roles: Vec::new(), since, ..user.clone() });
+        let Err(place) = user_place(&self.0.users, &user.name) else { return Err(Unauthorized::UserExists) };
+        let since = self.0.revision + 1;
+        self.0.users.insert(place, User { roles: Vec::new(), since, ..user.clone() });
         Ok(true)
     }
 
     fn delete_user(&mut self, name: &str) -> Result<bool, Unauthorized> {
-        if self.enabled && name == ROOT {
+        if self.0.enabled && name == ROOT {
             return Err(Unauthorized::InvalidManagement);
         }
-        let place = user_place(&self.users, name).map_err(|_| Unauthorized::UserNotFound)?;
-        self.users.remove(place);
+        let place = user_place(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
+        self.0.users.remove(place);
         Ok(true)
     }
 
     fn change_password(&mut self, changed: &User) -> Result<bool, Unauthorized> {
-        let since = self.revision + 1;
+        let since = self.0.revision + 1;
         let user = self.user(&changed.name)?;
         if !user.no_password {
             user.password_hash.clone_from(&changed.password_hash);
@@ -209,7 +214,7 @@ impl log::Users {
     }
 
     fn revoke_role(&mut self, user: &str, role: &str) -> Result<bool, Unauthorized> {
-        if self.enabled && user == ROOT && role == ROOT {
+        if self.0.enabled && user == ROOT && role == ROOT {
             return Err(Unauthorized::InvalidManagement);
         }
         let roles = &mut self.user(user)?.roles;
@@ -222,18 +227,18 @@ impl log::Users {
         if name.is_empty() {
             return Err(Unauthorized::RoleEmpty);
         }
-        let Err(place) = role_place(&self.roles, name) else { return Err(Unauthorized::RoleExists) };
-        self.roles.insert(place, Role { name: name.to_owned(), permissions: Vec::new() });
+        let Err(place) = role_place(&self.0.roles, name) else { return Err(Unauthorized::RoleExists) };
+        self.0.roles.insert(place, Role { name: name.to_owned(), permissions: Vec::new() });
         Ok(true)
     }
 
     fn delete_role(&mut self, name: &str) -> Result<bool, Unauthorized> {
-        if self.enabled && name == ROOT {
+        if self.0.enabled && name == ROOT {
             return Err(Unauthorized::InvalidManagement);
         }
-        let place = role_place(&self.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
-        self.roles.remove(place);
-        for user in &mut self.users {
+        let place = role_place(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
+        self.0.roles.remove(place);
+        for user in &mut self.0.users {
             user.roles.retain(|role| role != name);
         }
         Ok(true)

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::ROOT;
 use crate::node::storage::mvcc::types::KeyRange;
-use crate::proto::log::permission::Kind;
-use crate::proto::log::{Permission, Role, User};
+use bellwether_base::proto::log::permission::Kind;
+use bellwether_base::proto::log::{Permission, Role, User};
 
 /// The permissions of all roles of a user, combined.
 pub struct Rights {

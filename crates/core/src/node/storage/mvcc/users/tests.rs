@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::node::storage::mvcc::types::KeyRange;
-use crate::proto::log::Nothing;
-use crate::proto::log::permission::Kind;
+use bellwether_base::proto::log::Nothing;
+use bellwether_base::proto::log::permission::Kind;
 
 fn change(change: Change) -> ChangeUsers {
     ChangeUsers { change: Some(change) }

@@ -8,9 +8,11 @@ pub mod blocks;
 pub mod clock;
 pub mod disk;
 pub mod dns;
+pub mod failing_disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_disk;
 pub mod from_files;
+pub mod jumping_clock;
 pub mod jwt;
 pub mod net;
 pub mod open_files;

@@ -151,6 +151,11 @@ impl From<Unauthorized> for Error {
 }
 
 impl Error {
+    /// Whether the caller has not authenticated, or does not have the permission.
+    pub fn is_unauthorized(&self) -> bool {
+        matches!(self, Error::Refused(Refusal::Unauthorized(_)))
+    }
+
     /// Whether the error may soon be over: the leader did not answer or was overloaded, or the
     /// cluster had no leader. A caller may then retry an operation that is safe to repeat.
     pub fn is_temporary(&self) -> bool {

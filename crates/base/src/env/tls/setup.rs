@@ -17,7 +17,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, Su
 use super::MEMBER_PROTOCOL;
 use super::certificate::{self, Certificate};
 use super::clients::ClientVerifier;
-use crate::config::{Certificates, TlsConfig, TlsVersion};
+use super::config::{Certificates, TlsConfig, TlsVersion};
 use crate::env::from_files::cannot_use;
 
 /// The protocols that clients may choose.

@@ -9,6 +9,7 @@
 
 mod certificate;
 mod clients;
+mod config;
 pub mod issue;
 mod setup;
 #[cfg(test)]
@@ -25,9 +26,9 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use super::Workers;
 use super::from_files::FromFiles;
 use super::net::{BoxStream, Stream};
-use crate::config::TlsConfig;
 use crate::metrics::Metrics;
 pub use certificate::Certificate;
+pub use config::{Certificates, TlsConfig, TlsVersion};
 use setup::Setup;
 
 /// The first byte of a connection that speaks TLS: a record with a handshake (RFC 8446, section 5.1).

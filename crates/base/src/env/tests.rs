@@ -10,7 +10,7 @@ use super::disk::RealDisk;
 use super::fake_disk::FakeDisk;
 use super::overlay::OverlayDisk;
 use super::{Disk, Workers};
-use crate::node::failing_disk::{DiskFaults, FailingDisk};
+use crate::env::failing_disk::{DiskFaults, FailingDisk};
 
 /// Runs one check on all disks, each of them empty.
 fn over_all(promise: fn(&dyn Disk)) {

@@ -1,12 +1,12 @@
-//! Encodes the store's replies for another node, and decodes them.
+//! Encodes the store's replies for another node and for the table, and decodes them.
 
-use crate::error::Refusal;
 use crate::node::storage::mvcc::{KeyValue, RangeResult, Reply};
-use crate::proto::log::{AlarmKind, Unauthorized};
-use crate::proto::peer::refusal::Why;
-use crate::proto::peer::reply::Result as Kind;
-use crate::proto::peer::{self as pb, Done};
-use crate::types::Revision;
+use bellwether_base::error::Refusal;
+use bellwether_base::proto::log::{AlarmKind, Unauthorized};
+use bellwether_base::proto::peer::refusal::Why;
+use bellwether_base::proto::peer::reply::Result as Kind;
+use bellwether_base::proto::peer::{self as pb, Done};
+use bellwether_base::types::Revision;
 
 impl From<Reply> for pb::Reply {
     fn from(reply: Reply) -> Self {
@@ -40,14 +40,13 @@ impl From<Reply> for pb::Reply {
             Reply::PreconditionFailed { current, revision } => {
                 (revision, Kind::PreconditionFailed(current.unwrap_or(0)))
             }
-            Reply::Refused { why } => (0, Kind::Refused(why.into())),
+            Reply::Refused { why } => (0, Kind::Refused(encode_refusal(why))),
             Reply::Replayed(first) => return Self { replayed: true, ..Self::from(*first) },
         };
         Self { revision, result: Some(result), replayed: false }
     }
 }
 
-/// For the answers that the store keeps.
 impl TryFrom<pb::Reply> for Reply {
     type Error = ();
 
@@ -57,7 +56,7 @@ impl TryFrom<pb::Reply> for Reply {
 }
 
 /// Returns `None` for a kind of reply that this version does not know.
-pub fn decode_reply(message: pb::Reply) -> Option<Reply> {
+fn decode_reply(message: pb::Reply) -> Option<Reply> {
     if message.replayed {
         let first = decode_reply(pb::Reply { replayed: false, ..message })?;
         return Some(Reply::Replayed(Box::new(first)));
@@ -98,24 +97,22 @@ fn decode_range(range: pb::RangeDone, revision: Revision) -> RangeResult {
     RangeResult { kvs: kvs.into_iter().map(KeyValue::from).collect(), count, more, revision }
 }
 
-impl From<Refusal> for pb::Refusal {
-    fn from(refusal: Refusal) -> Self {
-        let (asked, why) = match refusal {
-            Refusal::Compacted { asked, oldest } => (asked, Why::Compacted(oldest)),
-            Refusal::FutureRevision { asked, current } => (asked, Why::FutureRevision(current)),
-            Refusal::KeyNotFound => (0, Why::KeyNotFound(Done {})),
-            Refusal::LeaseNotFound => (0, Why::LeaseNotFound(Done {})),
-            Refusal::LeaseExists => (0, Why::LeaseExists(Done {})),
-            Refusal::Alarm(kind) => (0, Why::Alarm(kind.into())),
-            Refusal::Unauthorized(why) => (0, Why::Unauthorized(why.into())),
-            Refusal::NoInteger => (0, Why::NoInteger(Done {})),
-            Refusal::IntegerOverflow => (0, Why::IntegerOverflow(Done {})),
-            Refusal::IdempotencyKeyReused => (0, Why::IdempotencyKeyReused(Done {})),
-            Refusal::AnswerTooLong { revision } => (0, Why::AnswerTooLong(revision)),
-            Refusal::Invalid(why) => (0, Why::Invalid(why.into_owned())),
-        };
-        Self { asked, why: Some(why) }
-    }
+fn encode_refusal(refusal: Refusal) -> pb::Refusal {
+    let (asked, why) = match refusal {
+        Refusal::Compacted { asked, oldest } => (asked, Why::Compacted(oldest)),
+        Refusal::FutureRevision { asked, current } => (asked, Why::FutureRevision(current)),
+        Refusal::KeyNotFound => (0, Why::KeyNotFound(Done {})),
+        Refusal::LeaseNotFound => (0, Why::LeaseNotFound(Done {})),
+        Refusal::LeaseExists => (0, Why::LeaseExists(Done {})),
+        Refusal::Alarm(kind) => (0, Why::Alarm(kind.into())),
+        Refusal::Unauthorized(why) => (0, Why::Unauthorized(why.into())),
+        Refusal::NoInteger => (0, Why::NoInteger(Done {})),
+        Refusal::IntegerOverflow => (0, Why::IntegerOverflow(Done {})),
+        Refusal::IdempotencyKeyReused => (0, Why::IdempotencyKeyReused(Done {})),
+        Refusal::AnswerTooLong { revision } => (0, Why::AnswerTooLong(revision)),
+        Refusal::Invalid(why) => (0, Why::Invalid(why.into_owned())),
+    };
+    pb::Refusal { asked, why: Some(why) }
 }
 
 fn decode_refusal(refusal: pb::Refusal) -> Option<Refusal> {

@@ -2,9 +2,9 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use super::config::{Certificates, TlsConfig};
 use super::issue::{self, Authority, Issued};
 use super::{Certificate, Tls};
-use crate::config::{Certificates, TlsConfig};
 
 /// A directory with the files `a.crt`, `a.key`, `b.crt` and `b.key`.
 fn directory() -> TempDir {

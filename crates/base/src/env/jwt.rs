@@ -17,7 +17,15 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
 use super::from_files::{FromFiles, cannot_use};
-use crate::config::JwtConfig;
+
+/// The checked setting `AUTH_TOKEN=jwt,...`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JwtConfig {
+    pub method: Algorithm,
+    pub public_key: Option<PathBuf>,
+    pub private_key: Option<PathBuf>,
+    pub ttl: Duration,
+}
 
 /// The content of a token.
 #[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]

@@ -1,6 +1,7 @@
 //! The protobuf types. `just proto` generates them from the files in `proto/`, which explain them.
 #![allow(missing_docs, clippy::all, clippy::pedantic)]
 
+use std::cmp::Ordering;
 use std::io;
 
 use bytes::Bytes;
@@ -59,5 +60,17 @@ impl From<log::command::Op> for log::Command {
     /// Makes a command without a condition and without a caller.
     fn from(op: log::command::Op) -> Self {
         Self { op: Some(op), ..Self::default() }
+    }
+}
+
+impl log::Comparison {
+    /// Whether the comparison holds for a property that is in this order to its operand.
+    pub fn admits(self, ordering: Ordering) -> bool {
+        match self {
+            Self::Equal => ordering.is_eq(),
+            Self::Greater => ordering.is_gt(),
+            Self::Less => ordering.is_lt(),
+            Self::NotEqual => ordering.is_ne(),
+        }
     }
 }
