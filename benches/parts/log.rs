@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use bellwether::node::storage::log::{Entry, EntryKind, Log, LogOptions};
 use bellwether::types::{LogId, LogIndex};
+use bellwether_wal::{Entry, EntryKind, Log, LogOptions};
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 

@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bellwether_base::types::{Ack, ElectionPolicy, MemberName};
+use bellwether_wal::LogOptions;
 
 pub use bellwether_base::env::jwt::JwtConfig;
 pub use bellwether_base::env::tls::{Certificates, TlsConfig, TlsVersion};
@@ -160,5 +161,15 @@ impl Config {
             host => host,
         };
         self.advertise_url.clone().unwrap_or_else(|| self.url(host, self.port))
+    }
+}
+
+impl From<&Config> for LogOptions {
+    fn from(config: &Config) -> Self {
+        Self {
+            segment_bytes: config.log_segment_bytes,
+            cache_bytes: config.memory.log_cache_bytes,
+            reserve_bytes: config.min_free_bytes,
+        }
     }
 }

@@ -61,6 +61,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether::serve", "bellwether_server::serve"),
     ("bellwether::server", "bellwether_server::server"),
     ("bellwether::server::connection", "bellwether_server::server::connection"),
+    ("bellwether_wal", "bellwether_core::node::storage::log"),
 ];
 
 /// The rest of `module` after `outer`, if it is that module or inside it.
@@ -71,7 +72,9 @@ fn inside<'a>(module: &'a str, outer: &str) -> Option<&'a str> {
 /// Replaces the longest beginning of `module` that is on the left side of a row with that row's right side.
 fn renamed<'a>(module: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let fitting = rows.filter_map(|(from, to)| Some((to, inside(module, from)?)));
-    fitting.min_by_key(|(_, rest)| rest.len()).map_or_else(|| module.to_owned(), |(to, rest)| [to, rest].concat())
+    fitting
+        .min_by_key(|(_, rest)| rest.len())
+        .map_or_else(|| module.to_owned(), |(to, rest)| [to, rest].concat())
 }
 
 fn released_path(module: &str) -> String {
@@ -111,13 +114,17 @@ mod tests {
 
     #[test]
     fn each_module_of_the_table_exists() {
-        let logging = TARGETS.iter().map(|(_, old)| renamed(old, MOVED.iter().map(|(now, old)| (*old, *now))));
+        let logging =
+            TARGETS.iter().map(|(_, old)| renamed(old, MOVED.iter().map(|(now, old)| (*old, *now))));
         for module in logging.chain(MOVED.iter().map(|(now, _)| (*now).to_owned())) {
             let (name, path) = module.split_once("::").unwrap_or((&module, "lib"));
             let dir = name.strip_prefix("bellwether_").map_or(String::new(), |name| format!("crates/{name}"));
             let path =
                 Path::new(env!("CARGO_MANIFEST_DIR")).join(dir).join("src").join(path.replace("::", "/"));
-            assert!(path.is_dir() || path.with_extension("rs").exists(), "{module} has moved: add it to MOVED");
+            assert!(
+                path.is_dir() || path.with_extension("rs").exists(),
+                "{module} has moved: add it to MOVED"
+            );
         }
     }
 

@@ -66,11 +66,11 @@ use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
 use self::reads::Reads;
-use self::storage::log::Log;
 use self::storage::mvcc::Store;
 use self::upkeep::leaderless::Leaderless;
 use bellwether_base::env::failing_disk::DiskFaults;
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_wal::Log;
 
 pub use self::consensus::ENGINE_LOG_TARGET;
 pub use self::health::{Alarm, Exit};

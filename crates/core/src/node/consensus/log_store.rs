@@ -12,9 +12,9 @@ use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::node::storage::log::Log;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::types::LogId;
+use bellwether_wal::Log;
 
 use super::types::{
     PersistedSlot, RaftEntry, RaftLogId, RaftVote, TypeConfig, from_log_entry, from_raft_id, from_raft_vote,
@@ -182,9 +182,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::node::storage::log::{Entry, EntryKind, LogOptions};
     use bellwether_base::env::Workers;
     use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_wal::{Entry, EntryKind, LogOptions};
 
     const PURGED_UPTO: u64 = 4;
     const END: u64 = 10;

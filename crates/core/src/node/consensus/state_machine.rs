@@ -13,12 +13,12 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
 use tokio::sync::watch;
 
-use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Store};
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::LogId;
+use bellwether_wal::Log;
 
 use super::types::{
     EncodedBatch, Member, RaftLogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
@@ -200,10 +200,10 @@ mod tests {
     use super::*;
     use crate::node::consensus::testing::storage;
     use crate::node::consensus::types::RaftEntry;
-    use crate::node::storage::log::{Entry, EntryKind};
     use bellwether_base::env::Disk;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::proto::BATCH_FORMAT;
+    use bellwether_wal::{Entry, EntryKind};
 
     /// The other nodes are a majority, so an entry can be committed before this node's own disk has it.
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,6 @@ use super::network::faults::Faults;
 use super::timing::Timing;
 use super::types::Member;
 use super::{Consensus, Options, seed};
-use crate::node::storage::log::{Log, LogOptions};
 use crate::node::storage::mvcc::Store;
 use bellwether_base::env::clock::SystemClock;
 use bellwether_base::env::fake_disk::FakeDisk;
@@ -17,6 +16,7 @@ use bellwether_base::env::net::RealNet;
 use bellwether_base::env::{Disk, Security, Threads, Workers, World};
 use bellwether_base::proto::{BATCH_FORMAT, peer as pb};
 use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId};
+use bellwether_wal::{Log, LogOptions};
 
 /// The member whose engine is started.
 pub const ME: u64 = 1;

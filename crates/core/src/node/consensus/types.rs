@@ -13,10 +13,10 @@ use prost::Message;
 use tokio::sync::oneshot;
 
 use crate::node::storage::invalid;
-use crate::node::storage::log::{self as storage_log, EntryKind};
 use crate::node::storage::mvcc::Reply;
 use bellwether_base::proto::{log as log_pb, peer as pb};
 use bellwether_base::types::{Incarnation, LogId, MemberId, MemberName};
+use bellwether_wal::{self as storage_log, EntryKind};
 
 use super::state_machine::StateMachine;
 

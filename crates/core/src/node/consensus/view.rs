@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::node::storage::log::Vote;
 use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName, Role, Term};
+use bellwether_wal::Vote;
 
 use super::network::progress::SnapshotProgress;
 use super::types::{Aim, Member};

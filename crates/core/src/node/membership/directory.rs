@@ -22,11 +22,11 @@
 use std::io;
 
 use crate::node::consensus::types::decode_membership_bytes;
-use crate::node::storage::log::FoundLog;
 use crate::node::storage::mvcc::{FoundTable, Users};
 use crate::node::storage::{MOVE_ASIDE, data_dir};
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
+use bellwether_wal::FoundLog;
 
 use super::identity::{Identity, Membership};
 use super::invalid;

@@ -10,7 +10,7 @@ use super::{Session, Status};
 pub use crate::node::consensus::events::{EventKind, VoteAnswer};
 pub use crate::node::consensus::network::sent::{MESSAGE_KINDS, MessageKind, SentCounts};
 pub use crate::node::consensus::view::View;
-pub use crate::node::storage::log::{EntryHead, EntryKind};
+pub use bellwether_wal::{EntryHead, EntryKind};
 
 /// As many entries as fit on one line of the web page.
 const LOG_TAIL: u64 = 24;

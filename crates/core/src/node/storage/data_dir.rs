@@ -98,7 +98,7 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
 pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
     let in_log = disk.list(LOG)?;
     // The last one first, so that a crash leaves a log without gaps.
-    for name in in_log.iter().rev().filter(|name| super::log::is_own_file(name)) {
+    for name in in_log.iter().rev().filter(|name| bellwether_wal::is_own_file(name)) {
         disk.remove(&format!("{LOG}/{name}"))?;
         disk.sync_dir(LOG)?;
     }

@@ -5,7 +5,6 @@
 
 pub mod data_dir;
 pub mod etcd;
-pub mod log;
 pub mod mvcc;
 
 use std::io;

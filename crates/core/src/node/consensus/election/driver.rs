@@ -6,10 +6,10 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use crate::node::storage::log::Vote;
 use bellwether_base::env::random;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{ElectionPolicy, MemberId, Term};
+use bellwether_wal::Vote;
 
 use super::super::Consensus;
 use super::super::timing::Timing;

@@ -16,11 +16,11 @@ use openraft::raft::{
 use tokio::time::Instant;
 use tonic::Response;
 
-use crate::node::storage::log::Log;
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{LogId, MemberId};
+use bellwether_wal::Log;
 
 use super::super::events::{self, EventKind, VoteAnswer};
 use super::super::runtime::allow_until;

@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::node::storage::log::Log;
 use crate::node::storage::mvcc::Store;
 use bellwether_base::env::Workers;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ElectionPolicy, MemberId};
+use bellwether_wal::Log;
 
 use super::super::committed::MissingEntries;
 use super::super::detector::Detector;

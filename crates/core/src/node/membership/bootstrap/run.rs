@@ -9,8 +9,8 @@ use futures::future::join_all;
 
 use crate::node::consensus::{self, Consensus};
 use crate::node::health::{Exit, Health};
-use crate::node::storage::log::{Log, Vote};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId};
+use bellwether_wal::{Log, Vote};
 
 use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, decide, must_abandon};
 use super::founding::{FoundingSet, member_id};

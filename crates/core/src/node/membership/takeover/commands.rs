@@ -11,7 +11,6 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use crate::node::membership::invalid;
-use crate::node::storage::log::{Entry, EntryKind};
 use crate::node::writes::formats::format_of;
 use bellwether_base::env::random;
 use bellwether_base::proto::etcdserverpb as pb;
@@ -24,6 +23,7 @@ use bellwether_base::proto::log::{
     self, AlarmKind, Caller, ChangeUsers, Command, CommandBatch, caller, txn_op,
 };
 use bellwether_base::types::LogId;
+use bellwether_wal::{Entry, EntryKind};
 
 use super::members::MEMBER_CHANGE;
 use super::stopped::{StoppedEtcd, decode};

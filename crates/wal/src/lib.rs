@@ -50,7 +50,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::config::Config;
 use bellwether_base::env::{Disk, Worker, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Term};
@@ -106,16 +105,6 @@ pub struct LogOptions {
     pub cache_bytes: usize,
     /// Free space on the disk that must remain when a segment is made ahead of time.
     pub reserve_bytes: u64,
-}
-
-impl From<&Config> for LogOptions {
-    fn from(config: &Config) -> Self {
-        Self {
-            segment_bytes: config.log_segment_bytes,
-            cache_bytes: config.memory.log_cache_bytes,
-            reserve_bytes: config.min_free_bytes,
-        }
-    }
 }
 
 /// A callback that is called once, when a change is on disk or has failed.

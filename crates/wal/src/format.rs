@@ -12,7 +12,7 @@
 
 use std::io;
 
-use crate::node::storage::log::{EntryKind, Vote};
+use crate::{EntryKind, Vote};
 use bellwether_base::types::LogId;
 
 /// The newest format of segments that this version can read, and the format that it writes.
