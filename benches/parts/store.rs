@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use bellwether::node::storage::mvcc::{KeyRange, KeyValue, RangeQuery, RangeResult, Reply, Store};
 use bellwether::proto::log::CommandBatch;
 use bellwether::types::{LogId, LogIndex, Revision};
+use bellwether_store::{KeyRange, KeyValue, RangeQuery, RangeResult, Reply, Store};
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 

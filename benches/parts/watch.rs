@@ -1,8 +1,8 @@
 //! Hands changes from the store to watchers of one key.
 
-use bellwether::node::storage::mvcc::KeyRange;
 use bellwether::node::watch::{Delivery, Hub, Subject, WatchSpec, WatchStream, limits::Limits};
 use bellwether::types::LogId;
+use bellwether_store::KeyRange;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

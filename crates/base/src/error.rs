@@ -4,6 +4,7 @@
 //! `api` maps the variants to status codes, once per protocol.
 
 use std::borrow::Cow;
+use std::io;
 use std::time::Duration;
 
 use crate::proto::log::{AlarmKind, Unauthorized};
@@ -170,3 +171,14 @@ impl Error {
 }
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The error for a message, or for stored data, that cannot be used.
+pub fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+}
+
+/// The advice for a member whose data directory cannot be used any more. It never says to delete the directory,
+/// which may hold the last copy of some writes.
+pub const MOVE_ASIDE: &str = "If `bellwether status` shows a leader and a healthy majority without this node, move \
+    its DATA_DIR aside and start it again: it rejoins and receives the data from the other nodes. Otherwise keep \
+    DATA_DIR as it is, because `bellwether recover` needs it";

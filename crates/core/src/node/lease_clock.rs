@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::node::consensus::Consensus;
-use crate::node::storage::mvcc::Store;
 use bellwether_base::types::Role;
+use bellwether_store::Store;
 
 /// The most time that counts between two looks at the clock. A leader looks several times a second
 /// (`LOOK` in `leases.rs`). After a longer gap, the process must have been paused, and clients could not

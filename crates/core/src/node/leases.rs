@@ -31,10 +31,10 @@ use tokio::time::MissedTickBehavior;
 use crate::node::consensus::Consensus;
 use crate::node::health::Health;
 use crate::node::lease_clock::LeaseClock;
-use crate::node::storage::mvcc::Store;
 use crate::node::writes::Writes;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
+use bellwether_store::Store;
 
 /// How often a leader looks at its clock and for leases that are over. A lease ends late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no

@@ -37,7 +37,6 @@ use super::peers::{Running, watch_refusals};
 use super::reads::{ClusterReads, Reads};
 use super::session::{Backups, Logins};
 use super::storage::data_dir::forget_log_and_store;
-use super::storage::mvcc::Store;
 use super::upkeep::disk::DiskSpace;
 use super::upkeep::state_check::{Checks, StateComparer};
 use super::upkeep::{at_rest, compaction};
@@ -48,6 +47,7 @@ use super::writes::{Writer, Writes};
 use super::{Node, Shared, narrate, watch};
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_store::Store;
 use bellwether_wal::Log;
 
 /// How often it is looked whether something has ended this node.

@@ -66,10 +66,10 @@ use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
 use self::reads::Reads;
-use self::storage::mvcc::Store;
 use self::upkeep::leaderless::Leaderless;
 use bellwether_base::env::failing_disk::DiskFaults;
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_store::Store;
 use bellwether_wal::Log;
 
 pub use self::consensus::ENGINE_LOG_TARGET;
@@ -82,9 +82,9 @@ pub use self::narrate::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::peers::still_opening;
 pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::storage::data_dir::has_node;
-pub use self::storage::mvcc::{BackupFile, HashCheck, Restored};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 pub use self::writes::formats::LogFormats;
+pub use bellwether_store::{BackupFile, HashCheck, Restored};
 
 /// A running node; clones share it.
 #[derive(Clone)]

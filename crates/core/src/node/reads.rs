@@ -27,13 +27,13 @@ use crate::node::consensus::{ConfirmError, Consensus};
 use crate::node::health::{Health, not_leader};
 use crate::node::lease_clock::LeaseClock;
 use crate::node::retry::once_led;
-use crate::node::storage::mvcc::Store;
 use bellwether_base::env::Timer;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{Consistency, LogIndex, MemberId, Revision, Role};
+use bellwether_store::Store;
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until
 /// the node has recovered.

@@ -51,12 +51,12 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::node::storage::mvcc::{Reply, Store};
 use bellwether_base::env::{Workers, World};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer::Unfit;
 use bellwether_base::types::{LogId, LogIndex, MemberId, MemberName, Role, Term};
+use bellwether_store::{Reply, Store};
 use bellwether_wal::{Entry, EntryKind, Log};
 
 pub use self::committed::MissingEntries;

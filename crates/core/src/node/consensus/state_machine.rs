@@ -13,11 +13,11 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
 use tokio::sync::watch;
 
-use crate::node::storage::mvcc::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Store};
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::LogId;
+use bellwether_store::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Store};
 use bellwether_wal::Log;
 
 use super::types::{

@@ -9,13 +9,13 @@ use super::network::faults::Faults;
 use super::timing::Timing;
 use super::types::Member;
 use super::{Consensus, Options, seed};
-use crate::node::storage::mvcc::Store;
 use bellwether_base::env::clock::SystemClock;
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::env::net::RealNet;
 use bellwether_base::env::{Disk, Security, Threads, Workers, World};
 use bellwether_base::proto::{BATCH_FORMAT, peer as pb};
 use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId};
+use bellwether_store::Store;
 use bellwether_wal::{Log, LogOptions};
 
 /// The member whose engine is started.

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
 
-use crate::node::storage::invalid;
-use crate::node::storage::mvcc::Reply;
+use bellwether_base::error::invalid;
 use bellwether_base::proto::{log as log_pb, peer as pb};
 use bellwether_base::types::{Incarnation, LogId, MemberId, MemberName};
+use bellwether_store::Reply;
 use bellwether_wal::{self as storage_log, EntryKind};
 
 use super::state_machine::StateMachine;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 
 use crate::node::consensus::MissingEntries;
-use crate::node::storage::MOVE_ASIDE;
+use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::proto::data as pb;
 use bellwether_base::types::{LogId, MemberName};
 

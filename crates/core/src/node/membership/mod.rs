@@ -26,4 +26,4 @@ pub mod runs;
 pub mod survivors;
 pub mod takeover;
 
-use crate::node::storage::invalid;
+use bellwether_base::error::invalid;

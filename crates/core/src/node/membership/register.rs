@@ -41,12 +41,12 @@ use crate::node::consensus::Consensus;
 use crate::node::consensus::network::{RefusalKind, refusal, refusal_kind};
 use crate::node::consensus::view::MemberView;
 use crate::node::health::Health;
-use crate::node::storage::MOVE_ASIDE;
-use crate::node::storage::mvcc::Store;
 use crate::node::writes::formats::{Version, Versions};
 use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{LogId, MemberId};
+use bellwether_store::Store;
 use bellwether_wal::Log;
 
 use super::addresses::{Locator, SenderPlace};

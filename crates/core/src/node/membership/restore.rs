@@ -10,10 +10,10 @@ use bellwether_bolt::ReadAt;
 
 use crate::config::Config;
 use crate::node::consensus;
-use crate::node::storage::mvcc::{BackupFile, Restored};
 use bellwether_base::env::World;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, Revision};
+use bellwether_store::{BackupFile, Restored};
 use bellwether_wal::Log;
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::list;
 use crate::node::consensus::Consensus;
-use crate::node::storage::mvcc::Reply;
 use bellwether_base::proto::log::{Command, Delete, Increment, Put, command};
 use bellwether_base::types::{LogId, Revision};
+use bellwether_store::Reply;
 
 /// The log target of these lines, at level debug.
 pub const TARGET: &str = "bellwether::writes";

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::oneshot;
 
-use crate::node::storage::mvcc::{Ask, BackupSource};
 use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
+use bellwether_store::{Ask, BackupSource};
 
 use super::{ReadOptions, Session};
 

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::node::peers::Running;
-use crate::node::storage::mvcc::{Ask, ReadError, Store, Who};
 use crate::node::writes::Writes;
 use crate::node::{Node, Shared};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
+use bellwether_store::{Ask, ReadError, Store, Who};
 
 use super::kv::failed;
 use super::{IdempotencyKey, ReadOptions};

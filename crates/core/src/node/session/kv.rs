@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::node::storage::mvcc::{Ask, Reply};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::Revision;
+use bellwether_store::{Ask, Reply};
 
 use super::ops::{
     Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment, Incremented,

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use crate::node::Shared;
 use crate::node::consensus::network::faults::{Link, Way};
-use crate::node::storage::mvcc::Ask;
 use bellwether_base::env::supervisor::{self, Reply};
 use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::MemberName;
+use bellwether_store::Ask;
 
 use super::Session;
 

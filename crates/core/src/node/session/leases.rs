@@ -6,11 +6,11 @@ use bytes::Bytes;
 use rand::Rng;
 use tokio::time::Instant;
 
-use crate::node::storage::mvcc::{Ask, Lease};
 use bellwether_base::env::random::rng;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::{LeaseGrant, LeaseRenew, LeaseRevoke, command::Op};
 use bellwether_base::types::Revision;
+use bellwether_store::{Ask, Lease};
 
 use super::ops::{Done, Granted, KeyRange, Pace};
 use super::{ReadOptions, Session, WriteOptions, Written};

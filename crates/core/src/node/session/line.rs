@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::node::storage::mvcc::{Ask, Store};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
+use bellwether_store::{Ask, Store};
 
 use super::kv::failed;
 use super::ops::{

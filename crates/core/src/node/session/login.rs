@@ -18,11 +18,11 @@ use constant_time_eq::constant_time_eq;
 use quick_cache::sync::Cache;
 
 use crate::config::Config;
-use crate::node::storage::mvcc::{Store, Users};
 use bellwether_base::env::net::KnownToken;
 use bellwether_base::env::{Clock, Workers, World, random};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
+use bellwether_store::{Store, Users};
 
 use super::guessing::{Guessing, Turn};
 use super::tokens::{KEY_BYTES, Proof, Tokens};

@@ -5,13 +5,13 @@ use std::time::Duration;
 use crate::node::health::Alarm;
 use crate::node::membership::changes::MembersChanged;
 use crate::node::peers::Running;
-use crate::node::storage::mvcc::{Ask, KeysHash};
 use crate::node::writes::formats::LogFormats;
 use bellwether_base::env::threads;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::etcd::Pending;
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
+use bellwether_store::{Ask, KeysHash};
 
 use super::kv::failed;
 use super::ops::{AlarmKind, AlarmSet, MemberChange, RaisedAlarm, StoreStats};

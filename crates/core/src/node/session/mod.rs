@@ -38,11 +38,11 @@ mod watches;
 use std::sync::Arc;
 
 use crate::config::Config;
-use crate::node::storage::mvcc::Reply;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::{self, command};
 use bellwether_base::types::Revision;
+use bellwether_store::Reply;
 
 use self::ops::Condition;
 

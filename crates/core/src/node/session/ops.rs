@@ -6,12 +6,12 @@ use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
-use crate::node::storage::mvcc::Reply;
 use bellwether_base::error::Error;
 use bellwether_base::proto::log::{self, compare, precondition, txn_op};
 use bellwether_base::types::Revision;
+use bellwether_store::Reply;
 
-pub use crate::node::storage::mvcc::{
+pub use bellwether_store::{
     BACKUP_VERSION, Change, HistoryPage, HistoryReader, HistoryRow, KeyHistory, KeyRange, KeyValue,
     KeyVersion, Pace, PageLimit, RaisedAlarm, RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds,
     Sort, SortBy, StoreStats,
@@ -333,40 +333,6 @@ impl From<Compare> for log::Compare {
     }
 }
 
-impl From<RangeQuery> for log::Range {
-    fn from(query: RangeQuery) -> Self {
-        let RangeQuery { range, at, limit, bounds, sort, keys_only, count_only } = query;
-        let (key, range_end) = range.into_request();
-        Self {
-            key,
-            range_end,
-            limit: limit as u64,
-            revision: at,
-            sort: sort.map(log::Sort::from),
-            min_mod_revision: bounds.min_mod,
-            max_mod_revision: bounds.max_mod,
-            min_create_revision: bounds.min_create,
-            max_create_revision: bounds.max_create,
-            keys_only,
-            count_only,
-        }
-    }
-}
-
-impl From<Sort> for log::Sort {
-    fn from(Sort { by, descending, after_limit }: Sort) -> Self {
-        use log::sort::By;
-        let by = match by {
-            SortBy::Key => By::Key,
-            SortBy::Version => By::Version,
-            SortBy::CreateRevision => By::CreateRevision,
-            SortBy::ModRevision => By::ModRevision,
-            SortBy::Value => By::Value,
-        };
-        Self { by: by.into(), descending, after_limit }
-    }
-}
-
 impl From<Condition> for log::Precondition {
     fn from(condition: Condition) -> Self {
         let is = match condition {
@@ -374,16 +340,5 @@ impl From<Condition> for log::Precondition {
             Condition::Exists(exists) => precondition::Is::Exists(exists),
         };
         Self { is: Some(is) }
-    }
-}
-
-impl KeyRange {
-    /// The reverse of [`KeyRange::of_request`].
-    fn into_request(self) -> (Bytes, Bytes) {
-        match self {
-            KeyRange::One(key) => (key, Bytes::new()),
-            KeyRange::Between(start, end) => (start, end),
-            KeyRange::From(start) => (start, Bytes::from_static(&[0])),
-        }
     }
 }

@@ -14,11 +14,11 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use prost::Message;
 
-use crate::node::storage::mvcc::Users;
 use bellwether_base::env::Jwt;
 use bellwether_base::env::jwt::{Claims, Keys};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
+use bellwether_store::Users;
 
 pub const KEY_BYTES: usize = 32;
 

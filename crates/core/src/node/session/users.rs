@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::node::storage::mvcc::{Ask, ROOT, Users};
 use bellwether_base::env::random;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::change_users::Change;
 use bellwether_base::proto::log::{
     ChangeUsers, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op,
 };
+use bellwether_store::{Ask, ROOT, Users};
 
 use super::login::hash_of;
 use super::ops::{Done, Permission, PermissionKind, UserChange};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::node::storage::mvcc::Ask;
 use crate::node::watch::limits::RETRY_AFTER;
 use crate::node::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::{Consistency, Revision};
+use bellwether_store::Ask;
 
 use super::ops::KeyRange;
 use super::{Caller, ReadOptions, Session};
@@ -23,7 +23,7 @@ pub struct Watches {
 
 /// The keys of a watch, and the value of [`Store::asked_at`] when the watch was last allowed.
 ///
-/// [`Store::asked_at`]: crate::node::storage::mvcc::Store::asked_at
+/// [`Store::asked_at`]: bellwether_store::Store::asked_at
 struct Judged {
     range: KeyRange,
     at: u64,

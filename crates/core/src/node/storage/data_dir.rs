@@ -191,7 +191,7 @@ fn refuse_newer(kind: &FileKind, format: u32) -> io::Result<()> {
 }
 
 fn damaged(kind: &FileKind, why: &str) -> io::Error {
-    super::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
+    bellwether_base::error::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
 }
 
 #[cfg(test)]

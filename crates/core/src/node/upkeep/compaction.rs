@@ -18,10 +18,10 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
 use crate::node::lease_clock::LeaseClock;
-use crate::node::storage::mvcc::Times;
 use crate::node::writes::Writes;
 use bellwether_base::proto::log::{Compact, command::Op};
 use bellwether_base::types::{Revision, Role};
+use bellwether_store::Times;
 
 use super::disk::DiskSpace;
 

@@ -10,9 +10,9 @@ use crate::config::Config;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::election::{successor, transfer_view};
 use crate::node::health::Health;
-use crate::node::storage::mvcc::Store;
 use bellwether_base::env::Disk;
 use bellwether_base::types::ElectionPolicy;
+use bellwether_store::Store;
 use bellwether_wal::Log;
 
 /// How often the size of the log is checked.

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 
-use crate::node::storage::mvcc::{self, Change};
 use bellwether_base::proto::mvccpb::{Event, KeyValue, event::EventType};
 use bellwether_base::types::Revision;
+use bellwether_store::Change;
 
 /// One change of one key, as an encoded `mvccpb.Event`.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    pub fn new(change: &Change, previous: Option<mvcc::KeyValue>) -> Self {
+    pub fn new(change: &Change, previous: Option<bellwether_store::KeyValue>) -> Self {
         let (kind, kv) = match change {
             Change::Put(kv) => (EventType::Put, kv.clone().into()),
             Change::Delete { key, revision } => {
@@ -30,18 +30,5 @@ impl Encoded {
     /// The approximate memory use in bytes.
     pub fn cost(&self) -> usize {
         self.bytes.len() + 2 * size_of::<Self>()
-    }
-}
-
-impl From<mvcc::KeyValue> for KeyValue {
-    fn from(kv: mvcc::KeyValue) -> Self {
-        Self {
-            key: kv.key,
-            create_revision: kv.create_revision.cast_signed(),
-            mod_revision: kv.mod_revision.cast_signed(),
-            version: kv.version.cast_signed(),
-            value: kv.value,
-            lease: kv.lease,
-        }
     }
 }

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use super::event::Encoded;
 use super::state::WatchState;
 use super::{Ended, Hub};
-use crate::node::storage::mvcc::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue, ReadError};
 use bellwether_base::types::LogId;
+use bellwether_store::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue, ReadError};
 
 /// The time between two checks whether the alarm of this node was lifted.
 const ALARM_CHECK_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::Memory;
-use crate::node::storage::mvcc::PageLimit;
+use bellwether_store::PageLimit;
 
 /// Streams open at the same time. Each is an HTTP/2 stream with its own buffers, about 10 KiB.
 pub const MAX_STREAMS: usize = 10_000;

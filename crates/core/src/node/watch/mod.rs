@@ -44,9 +44,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::node::storage::mvcc::Store;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
+use bellwether_store::Store;
 
 use self::limits::Limits;
 use self::state::WatchState;

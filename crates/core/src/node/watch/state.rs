@@ -24,9 +24,9 @@ use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
 use super::{Delivery, Ended, RefusedWatch, WatchSpec};
-use crate::node::storage::mvcc::HistoryReader;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
+use bellwether_store::HistoryReader;
 
 pub struct WatchState {
     limits: Limits,

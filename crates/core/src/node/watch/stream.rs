@@ -10,8 +10,8 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use super::event::Encoded;
 use super::state::{CatchUp, Next};
 use super::{CreatedWatch, Delivery, Ended, Hub, RefusedWatch, WatchSpec};
-use crate::node::storage::mvcc::{HistoryRow, ReadError};
 use bellwether_base::types::Revision;
+use bellwether_store::{HistoryRow, ReadError};
 
 /// Watches that share one stream to a client. Dropping the stream ends them.
 pub struct WatchStream {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use interavl::IntervalTree;
 
-use crate::node::storage::mvcc::{Change, KeyRange};
+use bellwether_store::{Change, KeyRange};
 
 /// The changes that a watcher wants. Watchers with the same subject share one group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -23,13 +23,13 @@ use tokio::time::Instant;
 
 use crate::node::health::{Health, not_leader};
 use crate::node::retry::once_led;
-use crate::node::storage::mvcc::Reply;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::precondition::Is;
 use bellwether_base::proto::log::{Caller, Command, caller, command};
 use bellwether_base::types::{Ack, LogId, MemberName, Role};
+use bellwether_store::Reply;
 
 use self::formats::LogFormats;
 use self::queue::WriteQueue;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use prost::Message;
 
-use crate::node::storage::mvcc::{Reply, grows};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{Command, command};
 use bellwether_base::types::{Ack, LogId, MemberName};
+use bellwether_store::{Reply, grows};
 
 use super::formats::format_of;
 

@@ -10,11 +10,11 @@ use crate::node::consensus::types::PersistedSlot;
 use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::not_leader;
 use crate::node::narrate::writes::WriteStory;
-use crate::node::storage::mvcc::Store;
 use bellwether_base::env::threads::{AnswerSender, Answers};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
+use bellwether_store::Store;
 
 use super::batch::{Clocks, encode};
 use super::formats::Versions;

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::node::storage::mvcc::Store;
 use bellwether_base::env::Workers;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ElectionPolicy, MemberId};
+use bellwether_store::Store;
 use bellwether_wal::Log;
 
 use super::super::committed::MissingEntries;

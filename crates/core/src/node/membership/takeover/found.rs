@@ -17,10 +17,10 @@ use crate::node::consensus::types::{Aim, Member, encode_member};
 use crate::node::membership::directory::Directory;
 use crate::node::membership::identity::{Identity, Membership, Origin};
 use crate::node::membership::invalid;
-use crate::node::storage::mvcc::Restored;
 use bellwether_base::env::World;
 use bellwether_base::proto::log::{EtcdData, VoterSet};
 use bellwether_base::types::{ClusterId, LogId, MemberId};
+use bellwether_store::Restored;
 use bellwether_wal::{Entry, EntryKind, Log};
 
 use super::commands;

@@ -11,11 +11,11 @@ use crate::node::consensus::types::encode_member;
 use crate::node::membership::changes::awaited;
 use crate::node::membership::invalid;
 use crate::node::storage::etcd::{EtcdLog, EtcdSnapshot, EtcdTable, TableFile, entries_after};
-use crate::node::storage::mvcc::{BackupFile, Restored};
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::proto::etcdserverpb::AlarmMember;
 use bellwether_base::proto::log::{EtcdData, Membership, VoterSet};
 use bellwether_base::proto::peer::NewMember;
+use bellwether_store::{BackupFile, Restored};
 
 use super::members::{self, EtcdMember, MEMBER_CHANGE, Roster};
 use super::{commands, v2};

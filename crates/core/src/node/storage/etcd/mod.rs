@@ -22,7 +22,7 @@ pub use table::{EtcdTable, TableFile};
 use std::fmt::Display;
 use std::io;
 
-use super::invalid;
+use bellwether_base::error::invalid;
 
 /// The error for files that etcd itself would complete at its next start.
 fn unfinished(why: impl Display) -> io::Error {

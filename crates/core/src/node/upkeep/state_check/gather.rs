@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use crate::node::consensus::Consensus;
 use crate::node::consensus::network::pool::{Lane, Peer};
 use crate::node::consensus::view::MemberView;
-use crate::node::storage::mvcc::{STATE_HASH_FORMAT, StateHash};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, MemberId};
+use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
 use super::judge::{Holds, Report, Verdict, judge};
 

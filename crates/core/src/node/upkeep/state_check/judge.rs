@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::node::storage::mvcc::StateHash;
 use bellwether_base::types::{MemberId, MemberName};
+use bellwether_store::StateHash;
 
 /// One member's answer about its state.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,13 +34,13 @@ use tokio::time::Instant;
 use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::{Alarm, Health, list};
 use crate::node::membership::hello::LocalNode;
-use crate::node::storage::mvcc::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 use crate::node::writes::batch::{self, Clocks};
 use bellwether_base::env::Workers;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::{Command, StateCheck, command};
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, LogIndex, Role};
+use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 
 use self::judge::Verdict;
 

@@ -12,7 +12,6 @@ use prost::Message;
 use super::limits::Limits;
 use super::stream::StreamStep;
 use super::*;
-use crate::node::storage::mvcc::KeyRange;
 use bellwether_base::env::Workers;
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::proto::log::{
@@ -20,6 +19,7 @@ use bellwether_base::proto::log::{
 };
 use bellwether_base::proto::mvccpb::{Event, event::EventType};
 use bellwether_base::types::LogId;
+use bellwether_store::KeyRange;
 
 impl Default for Limits {
     fn default() -> Self {

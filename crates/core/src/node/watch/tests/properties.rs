@@ -201,7 +201,7 @@ struct Scenario {
 
 /// Limits so small that watchers often fall out of the window.
 fn small_limits() -> Limits {
-    let page = |rows| crate::node::storage::mvcc::PageLimit { rows, bytes: 200 };
+    let page = |rows| bellwether_store::PageLimit { rows, bytes: 200 };
     Limits {
         window_bytes: 700,
         response_bytes: 60,

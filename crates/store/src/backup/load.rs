@@ -13,13 +13,13 @@ use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, KEYS, LEASES, META,
     OUR_USERS, REVISION_BYTES, ROLES, SWEPT, TOMBSTONE, USERS, take_revision,
 };
-use crate::node::storage::mvcc::index::{Latest, Unordered};
-use crate::node::storage::mvcc::part::{Filling, Part};
-use crate::node::storage::mvcc::row::{Row, RowId};
-use crate::node::storage::mvcc::sweep::Sweep;
-use crate::node::storage::mvcc::table::{Meta, Table, Writer, invalid};
-use crate::node::storage::mvcc::types::{AppliedMembership, AppliedState, Lease};
-use crate::node::storage::mvcc::users::Users;
+use crate::index::{Latest, Unordered};
+use crate::part::{Filling, Part};
+use crate::row::{Row, RowId};
+use crate::sweep::Sweep;
+use crate::table::{Meta, Table, Writer, invalid};
+use crate::types::{AppliedMembership, AppliedState, Lease};
+use crate::users::Users;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
 use bellwether_base::proto::log;
@@ -346,7 +346,7 @@ mod tests {
     use bellwether_fuzz::{explore, mutate};
 
     use super::*;
-    use crate::node::storage::mvcc::backup::put_revision;
+    use crate::backup::put_revision;
     use bellwether_base::env::fake_disk::FakeDisk;
 
     type Item = (Vec<u8>, Vec<u8>);

@@ -13,8 +13,8 @@ use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
     HASH_BYTES, KEYS, LEASES, META, OUR_USERS, ROLES, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
-use crate::node::storage::mvcc::row::{RowId, RowRef};
-use crate::node::storage::mvcc::table::{RowsRange, View, redb_error};
+use crate::row::{RowId, RowRef};
+use crate::table::{RowsRange, View, redb_error};
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
 use bellwether_base::proto::mvccpb::KeyValue;
@@ -22,7 +22,7 @@ use bellwether_base::types::Revision;
 
 /// The table as of its last flush, while writes go on. All backups from the same source have the
 /// same bytes.
-pub struct BackupSource(pub(in crate::node::storage::mvcc) Arc<View>);
+pub struct BackupSource(pub(crate) Arc<View>);
 
 /// A consistent image of the store, which is made part by part.
 pub struct Backup {

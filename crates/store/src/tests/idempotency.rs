@@ -1,7 +1,7 @@
 //! Tests of idempotency keys: a repeated command takes effect once, whatever happens in between.
 
 use super::*;
-use crate::node::storage::mvcc::idempotency::{MOST_ANSWERS, REMEMBERED_MS};
+use crate::idempotency::{MOST_ANSWERS, REMEMBERED_MS};
 use bellwether_base::proto::log::{AlarmKind, SetAlarm};
 
 fn replayed(first: &Reply) -> Reply {

@@ -4,9 +4,9 @@ use std::io;
 
 use prost::encoding::{decode_varint, encode_varint};
 
-use crate::node::storage::mvcc::index::{History, Key, Latest, Older};
-use crate::node::storage::mvcc::row::RowId;
-use crate::node::storage::mvcc::table::invalid;
+use crate::index::{History, Key, Latest, Older};
+use crate::row::RowId;
+use crate::table::invalid;
 
 /// Appends a key, its lease (0 for none) and its versions: the older ones, oldest first, and then
 /// the newest.

@@ -379,3 +379,37 @@ impl From<&pb::Sort> for Sort {
         Self { by, descending: sort.descending, after_limit: sort.after_limit }
     }
 }
+
+impl From<RangeQuery> for pb::Range {
+    fn from(query: RangeQuery) -> Self {
+        let RangeQuery { range, at, limit, bounds, sort, keys_only, count_only } = query;
+        let (key, range_end) = range.into_request();
+        Self {
+            key,
+            range_end,
+            limit: limit as u64,
+            revision: at,
+            sort: sort.map(pb::Sort::from),
+            min_mod_revision: bounds.min_mod,
+            max_mod_revision: bounds.max_mod,
+            min_create_revision: bounds.min_create,
+            max_create_revision: bounds.max_create,
+            keys_only,
+            count_only,
+        }
+    }
+}
+
+impl From<Sort> for pb::Sort {
+    fn from(Sort { by, descending, after_limit }: Sort) -> Self {
+        use pb::sort::By;
+        let by = match by {
+            SortBy::Key => By::Key,
+            SortBy::Version => By::Version,
+            SortBy::CreateRevision => By::CreateRevision,
+            SortBy::ModRevision => By::ModRevision,
+            SortBy::Value => By::Value,
+        };
+        Self { by: by.into(), descending, after_limit }
+    }
+}

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use crate::node::storage::mvcc::frame::{self, Footer, Kind};
-use crate::node::storage::mvcc::idempotency::AnswerHead;
-use crate::node::storage::mvcc::part::{Filling, Part};
-use crate::node::storage::mvcc::row::{RowId, RowRef};
-use crate::node::storage::mvcc::table::{Meta, Table, invalid};
-use crate::node::storage::mvcc::times;
-use crate::node::storage::mvcc::types::{AppliedState, Lease};
+use crate::frame::{self, Footer, Kind};
+use crate::idempotency::AnswerHead;
+use crate::part::{Filling, Part};
+use crate::row::{RowId, RowRef};
+use crate::table::{Meta, Table, invalid};
+use crate::times;
+use crate::types::{AppliedState, Lease};
 use bellwether_base::env::{Disk, File};
 
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
-pub(in crate::node::storage::mvcc) const INCOMING_FILE: &str = "snapshot.incoming";
+pub(crate) const INCOMING_FILE: &str = "snapshot.incoming";
 
 /// The number of answers that are copied into a table at once.
 const ANSWERS_AT_ONCE: usize = 1000;
@@ -28,7 +28,7 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     /// Makes a new file. An earlier writer may still use the old file, which has no name any more.
-    pub(in crate::node::storage::mvcc) fn new(disk: &dyn Disk) -> io::Result<Self> {
+    pub(crate) fn new(disk: &dyn Disk) -> io::Result<Self> {
         disk.remove(INCOMING_FILE)?;
         Ok(Self { file: disk.open(INCOMING_FILE, true)?, written: 0 })
     }
@@ -61,7 +61,7 @@ pub struct ReceivedSnapshot {
 
 impl ReceivedSnapshot {
     /// Copies the snapshot into a new table, and checks it again on the way.
-    pub(in crate::node::storage::mvcc) fn copy_into(&self, table: &Table) -> io::Result<()> {
+    pub(crate) fn copy_into(&self, table: &Table) -> io::Result<()> {
         let (mut filling, mut part, mut leases) = (Filling::of(table), Part::default(), Vec::new());
         let mut answers = Vec::new();
         let mut meta = for_each(&self.file, |item| {

@@ -7,8 +7,8 @@
 //! transactions. A command that returns old values needs the permission to read them, and a change
 //! of a lease needs the permission to write the lease's keys.
 
-use crate::node::storage::mvcc::state::StoreState;
-use crate::node::storage::mvcc::types::KeyRange;
+use crate::state::StoreState;
+use crate::types::KeyRange;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, Command, Delete, Put, Txn, Unauthorized, txn_op};
 

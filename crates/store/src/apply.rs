@@ -473,4 +473,13 @@ impl KeyRange {
             _ => KeyRange::Between(key.clone(), range_end.clone()),
         }
     }
+
+    /// The reverse of [`KeyRange::of_request`].
+    pub fn into_request(self) -> (Bytes, Bytes) {
+        match self {
+            KeyRange::One(key) => (key, Bytes::new()),
+            KeyRange::Between(start, end) => (start, end),
+            KeyRange::From(start) => (start, Bytes::from_static(&[0])),
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::ROOT;
-use crate::node::storage::mvcc::types::KeyRange;
+use crate::types::KeyRange;
 use bellwether_base::proto::log::permission::Kind;
 use bellwether_base::proto::log::{Permission, Role, User};
 

@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, NEW_CHECKPOINT_FILE, record};
-use crate::node::storage::mvcc::frame::{self, Kind};
-use crate::node::storage::mvcc::index::{History, Latest, Older};
-use crate::node::storage::mvcc::state::{SharedStore, StoreState};
-use crate::node::storage::mvcc::table::View;
+use crate::frame::{self, Kind};
+use crate::index::{History, Latest, Older};
+use crate::state::{SharedStore, StoreState};
+use crate::table::View;
 use bellwether_base::env::{Disk, File};
 use bellwether_base::types::Revision;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::node::storage::mvcc::idempotency::{MOST_ANSWER_BYTES, MOST_ANSWERS, REMEMBERED_MS};
-use crate::node::storage::mvcc::types::Change;
+use crate::idempotency::{MOST_ANSWER_BYTES, MOST_ANSWERS, REMEMBERED_MS};
+use crate::types::Change;
 use bellwether_base::proto::peer;
 use prost::Message;
 

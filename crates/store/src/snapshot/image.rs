@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
-use crate::node::storage::mvcc::frame::{self, Footer, Kind};
-use crate::node::storage::mvcc::row::RowId;
-use crate::node::storage::mvcc::table::{AnswersRange, RowsRange, View, redb_error};
-use crate::node::storage::mvcc::times;
-use crate::node::storage::mvcc::types::{AppliedState, Lease};
+use crate::frame::{self, Footer, Kind};
+use crate::row::RowId;
+use crate::table::{AnswersRange, RowsRange, View, redb_error};
+use crate::times;
+use crate::types::{AppliedState, Lease};
 use bellwether_base::env::planted::{Bug, is_planted};
 
 /// The size of a complete part, in raw bytes. A part is large enough to compress well, and small
@@ -44,7 +44,7 @@ enum Stage {
 }
 
 impl SnapshotImage {
-    pub(in crate::node::storage::mvcc) fn new(view: Arc<View>) -> io::Result<Self> {
+    pub(crate) fn new(view: Arc<View>) -> io::Result<Self> {
         Ok(Self {
             applied: view.meta.applied(),
             stage: Stage::Header,

@@ -24,9 +24,9 @@ use super::sweep::Sweep;
 use super::times::Moment;
 use super::types::{AppliedMembership, AppliedState, KeyValue, Lease};
 use super::users::Users;
-pub(super) use crate::node::storage::invalid;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
+pub(super) use bellwether_base::error::invalid;
 use bellwether_base::proto::log;
 use bellwether_base::types::{LogId, Revision};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::node::storage::mvcc::row::RowId;
-use crate::node::storage::mvcc::table::invalid;
-use crate::node::storage::mvcc::types::Lease;
+use crate::row::RowId;
+use crate::table::invalid;
+use crate::types::Lease;
 use bellwether_base::env::File;
 use prost::encoding::{decode_varint, encode_varint};
 

@@ -1,8 +1,9 @@
 //! Encodes the store's replies for another node and for the table, and decodes them.
 
-use crate::node::storage::mvcc::{KeyValue, RangeResult, Reply};
+use crate::{KeyValue, RangeResult, Reply};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::{AlarmKind, Unauthorized};
+use bellwether_base::proto::mvccpb;
 use bellwether_base::proto::peer::refusal::Why;
 use bellwether_base::proto::peer::reply::Result as Kind;
 use bellwether_base::proto::peer::{self as pb, Done};
@@ -144,6 +145,19 @@ impl From<pb::KeyValue> for KeyValue {
     fn from(kv: pb::KeyValue) -> Self {
         let pb::KeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
         Self { key, value, create_revision, mod_revision, version, lease }
+    }
+}
+
+impl From<KeyValue> for mvccpb::KeyValue {
+    fn from(kv: KeyValue) -> Self {
+        Self {
+            key: kv.key,
+            create_revision: kv.create_revision.cast_signed(),
+            mod_revision: kv.mod_revision.cast_signed(),
+            version: kv.version.cast_signed(),
+            value: kv.value,
+            lease: kv.lease,
+        }
     }
 }
 
