@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bellwether_base::types::{Ack, ElectionPolicy, MemberName};
+use bellwether_raft::timing::Timing;
 use bellwether_wal::LogOptions;
 
 pub use bellwether_base::env::jwt::JwtConfig;
@@ -171,5 +172,13 @@ impl From<&Config> for LogOptions {
             cache_bytes: config.memory.log_cache_bytes,
             reserve_bytes: config.min_free_bytes,
         }
+    }
+}
+
+impl From<&Config> for Timing {
+    /// The times for a node that has not been measured.
+    fn from(config: &Config) -> Self {
+        let Config { heartbeat, election_timeout, election_timeout_is_fixed: is_fixed, .. } = *config;
+        Self { heartbeat, election_timeout, is_fixed, round_trip: Duration::ZERO }.at(None)
     }
 }

@@ -61,6 +61,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether::serve", "bellwether_server::serve"),
     ("bellwether::server", "bellwether_server::server"),
     ("bellwether::server::connection", "bellwether_server::server::connection"),
+    ("bellwether_raft", "bellwether_core::node::consensus"),
     ("bellwether_store", "bellwether_core::node::storage::mvcc"),
     ("bellwether_wal", "bellwether_core::node::storage::log"),
 ];

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::election::{successor, transfer_view};
-use crate::node::consensus::view::MemberView;
 use crate::node::health::{Health, not_leader};
 use crate::node::writes::Writes;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::election::{successor, transfer_view};
+use bellwether_raft::view::MemberView;
 
 /// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
 /// a LAN, and grow with the round trip.

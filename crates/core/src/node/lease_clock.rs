@@ -14,8 +14,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::node::consensus::Consensus;
 use bellwether_base::types::Role;
+use bellwether_raft::Consensus;
 use bellwether_store::Store;
 
 /// The most time that counts between two looks at the clock. A leader looks several times a second

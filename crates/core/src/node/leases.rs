@@ -28,12 +28,12 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::node::consensus::Consensus;
 use crate::node::health::Health;
 use crate::node::lease_clock::LeaseClock;
 use crate::node::writes::Writes;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
+use bellwether_raft::Consensus;
 use bellwether_store::Store;
 
 /// How often a leader looks at its clock and for leases that are over. A lease ends late by this

@@ -16,9 +16,6 @@ use bellwether_base::env::{Disk, Workers, World};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
 
-use super::consensus::network::faults::Faults;
-use super::consensus::network::pool::PeerRefusal;
-use super::consensus::{Consensus, Options, election};
 use super::hand_over::HandOver;
 use super::health::{Exit, Health};
 use super::lease_clock::LeaseClock;
@@ -47,6 +44,9 @@ use super::writes::{Writer, Writes};
 use super::{Node, Shared, narrate, watch};
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_raft::network::faults::Faults;
+use bellwether_raft::network::pool::PeerRefusal;
+use bellwether_raft::{Consensus, Options, election};
 use bellwether_store::Store;
 use bellwether_wal::Log;
 

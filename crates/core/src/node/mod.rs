@@ -35,14 +35,7 @@ mod upkeep;
 mod writes;
 
 // For benches and tests outside this crate alone: everybody else goes through a session.
-#[cfg(not(feature = "testing"))]
-mod consensus;
-#[cfg(feature = "testing")]
-pub mod consensus;
-#[cfg(not(feature = "testing"))]
 mod storage;
-#[cfg(feature = "testing")]
-pub mod storage;
 #[cfg(not(feature = "testing"))]
 mod watch;
 #[cfg(feature = "testing")]
@@ -60,7 +53,6 @@ use crate::config::Config;
 use bellwether_base::env::{Threads, World};
 use bellwether_base::metrics::Metrics;
 
-use self::consensus::network::faults::Faults;
 use self::health::Health;
 use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
@@ -69,10 +61,10 @@ use self::reads::Reads;
 use self::upkeep::leaderless::Leaderless;
 use bellwether_base::env::failing_disk::DiskFaults;
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_raft::network::faults::Faults;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
-pub use self::consensus::ENGINE_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::restore::found_with;
@@ -84,6 +76,7 @@ pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::storage::data_dir::has_node;
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 pub use self::writes::formats::LogFormats;
+pub use bellwether_raft::ENGINE_LOG_TARGET;
 pub use bellwether_store::{BackupFile, HashCheck, Restored};
 
 /// A running node; clones share it.

@@ -10,14 +10,6 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::ask::{Answer, MAX_QUESTIONS, Question};
-use crate::node::consensus::network::connection::authority;
-use crate::node::consensus::network::faults::{LINK_IS_CUT, Link, through};
-use crate::node::consensus::network::pool::{Lane, PeerRefusal};
-use crate::node::consensus::network::{MAX_MESSAGE_BYTES, RefusalKind, refusal};
-use crate::node::consensus::types::vote_from_pb;
-use crate::node::consensus::view::MemberView;
 use crate::node::hand_over::HandOver;
 use crate::node::health::Health;
 use crate::node::membership::addresses::SenderPlace;
@@ -34,6 +26,14 @@ use bellwether_base::env::tls::Certificate;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::peer_server::{Peer, PeerServer};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::ask::{Answer, MAX_QUESTIONS, Question};
+use bellwether_raft::network::connection::authority;
+use bellwether_raft::network::faults::{LINK_IS_CUT, Link, through};
+use bellwether_raft::network::pool::{Lane, PeerRefusal};
+use bellwether_raft::network::{MAX_MESSAGE_BYTES, RefusalKind, refusal};
+use bellwether_raft::types::vote_from_pb;
+use bellwether_raft::view::MemberView;
 
 /// For the first message of a stream: who opens one has something to say.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -21,9 +21,6 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-use crate::node::consensus::network::client::ask_read_index;
-use crate::node::consensus::types::RaftVote;
-use crate::node::consensus::{ConfirmError, Consensus};
 use crate::node::health::{Health, not_leader};
 use crate::node::lease_clock::LeaseClock;
 use crate::node::retry::once_led;
@@ -33,6 +30,9 @@ use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{Consistency, LogIndex, MemberId, Revision, Role};
+use bellwether_raft::network::client::ask_read_index;
+use bellwether_raft::types::RaftVote;
+use bellwether_raft::{ConfirmError, Consensus};
 use bellwether_store::Store;
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until

@@ -5,10 +5,10 @@
 use std::fmt;
 use std::io;
 
-use crate::node::consensus::MissingEntries;
 use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::proto::data as pb;
 use bellwether_base::types::{LogId, MemberName};
+use bellwether_raft::MissingEntries;
 
 /// The reason why this node must not serve clients.
 #[derive(Clone, Debug, PartialEq, Eq)]

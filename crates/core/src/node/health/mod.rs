@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::view::View;
 use bellwether_base::error::{Error, LeaderHint, Result};
+use bellwether_raft::Consensus;
+use bellwether_raft::view::View;
 
 pub use self::alarm::{Alarm, list};
 

@@ -24,13 +24,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::addresses::{Addresses, Move};
 use crate::node::storage::data_dir;
 use bellwether_base::env::Disk;
 use bellwether_base::proto::data as pb;
 use bellwether_base::proto::peer::{RegisterRequest, Run};
 use bellwether_base::types::MemberId;
+use bellwether_raft::Consensus;
+use bellwether_raft::network::addresses::{Addresses, Move};
 
 use super::hello::{Hello, LocalNode};
 

@@ -10,11 +10,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::consensus::network::connection::authority;
-use crate::node::consensus::network::progress::SnapshotProgress;
-use crate::node::consensus::types::{Aim, Member, decode_membership};
-use crate::node::consensus::view::{MemberView, View, first_http};
-use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::hand_over::{HandOver, soon};
 use crate::node::health::{Health, not_leader};
 use crate::node::writes::formats::Versions;
@@ -26,6 +21,11 @@ use bellwether_base::proto::peer::change_members_reply::Result as Outcome;
 use bellwether_base::proto::peer::change_members_request::Change;
 use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
 use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_raft::network::connection::authority;
+use bellwether_raft::network::progress::SnapshotProgress;
+use bellwether_raft::types::{Aim, Member, decode_membership};
+use bellwether_raft::view::{MemberView, View, first_http};
+use bellwether_raft::{Consensus, ProposeError};
 
 use super::hello::LocalNode;
 

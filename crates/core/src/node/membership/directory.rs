@@ -21,11 +21,11 @@
 
 use std::io;
 
-use crate::node::consensus::types::decode_membership_bytes;
 use crate::node::storage::data_dir;
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
+use bellwether_raft::types::decode_membership_bytes;
 use bellwether_store::{FoundTable, Users};
 use bellwether_wal::FoundLog;
 

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::config::Config;
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::connection::{Client, dial, root_cause};
-use crate::node::consensus::network::refusal_kind;
-use crate::node::consensus::timing::Timing;
-use crate::node::consensus::types::{decode_member, encode_member};
 use bellwether_base::env::{Disk, Net};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
 use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::connection::{Client, dial, root_cause};
+use bellwether_raft::network::refusal_kind;
+use bellwether_raft::timing::Timing;
+use bellwether_raft::types::{decode_member, encode_member};
 
 use super::bootstrap::decide::{Acquaintance, Answer, Begun};
 use super::bootstrap::founding::{Founder, FoundingSet};

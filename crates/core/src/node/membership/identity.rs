@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::node::consensus::types::encode_member;
 use crate::node::storage::data_dir;
 use bellwether_base::env::Disk;
 use bellwether_base::env::planted::{Bug, is_planted};
@@ -13,6 +12,7 @@ use bellwether_base::proto::data as pb;
 use bellwether_base::proto::log::EtcdData;
 use bellwether_base::proto::peer::Run;
 use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_raft::types::encode_member;
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};
 use super::invalid;

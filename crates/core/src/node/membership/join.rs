@@ -17,12 +17,12 @@ use std::net::IpAddr;
 use futures::future::join_all;
 
 use crate::config::Config;
-use crate::node::consensus::Consensus;
-use crate::node::consensus::types::{Aim, Member};
-use crate::node::consensus::view::{MemberView, View};
 use crate::node::health::Exit;
 use bellwether_base::proto::peer::{self as pb, join_reply};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::types::{Aim, Member};
+use bellwether_raft::view::{MemberView, View};
 
 use super::bootstrap::founding::member_id;
 use super::bootstrap::run::Hellos;

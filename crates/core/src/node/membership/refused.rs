@@ -9,7 +9,7 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::node::consensus::network::connection::authority;
+use bellwether_raft::network::connection::authority;
 
 use super::bootstrap::decide::NoAnswer;
 use super::hello::{Hello, LocalNode};

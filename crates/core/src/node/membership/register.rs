@@ -37,15 +37,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::{RefusalKind, refusal, refusal_kind};
-use crate::node::consensus::view::MemberView;
 use crate::node::health::Health;
 use crate::node::writes::formats::{Version, Versions};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{LogId, MemberId};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::{RefusalKind, refusal, refusal_kind};
+use bellwether_raft::view::MemberView;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 

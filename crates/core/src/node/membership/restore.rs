@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bellwether_bolt::ReadAt;
 
 use crate::config::Config;
-use crate::node::consensus;
 use bellwether_base::env::World;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, Revision};
@@ -37,10 +36,10 @@ pub async fn found_with<R: ReadAt + Sync>(
     let url = config.advertise_url.clone().unwrap_or_else(|| config.url("127.0.0.1", config.port));
     let (name, incarnation) = (filling.identity.name.clone(), filling.identity.incarnation);
     let set = FoundingSet::new(vec![Founder { name: name.clone(), incarnation, url }]);
-    let membership = consensus::founding_membership(&set.members())?;
+    let membership = bellwether_raft::founding_membership(&set.members())?;
     let restored = backup.restore(disk, &world.workers, membership, ahead)?;
     let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;
-    consensus::seed(&log, &set.members()).await?;
+    bellwether_raft::seed(&log, &set.members()).await?;
     // Who joins must not begin with an empty state and that entry: it gets the whole state instead.
     log.purge(LogId { term: 0, index: 0 }).await?;
     log.flush().await?;

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::Config;
-use crate::node::consensus::types::decode_membership_bytes;
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
+use bellwether_raft::types::decode_membership_bytes;
 use bellwether_store::{Backup, FoundTable, Store};
 use bellwether_wal::salvage::{self, Stretch};
 use bellwether_wal::{EntryKind, FoundLog};

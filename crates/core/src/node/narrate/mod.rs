@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::view::{MemberView, View};
 use bellwether_base::types::{MemberId, Term};
+use bellwether_raft::Consensus;
+use bellwether_raft::view::{MemberView, View};
 
 /// Changes come in bursts, so a scene must be unchanged for this long before it is logged.
 const SETTLE: Duration = Duration::from_millis(30);

@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::list;
-use crate::node::consensus::Consensus;
 use bellwether_base::proto::log::{Command, Delete, Increment, Put, command};
 use bellwether_base::types::{LogId, Revision};
+use bellwether_raft::Consensus;
 use bellwether_store::Reply;
 
 /// The log target of these lines, at level debug.

@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::node::Shared;
-use crate::node::consensus::network::faults::{Link, Way};
 use bellwether_base::env::supervisor::{self, Reply};
 use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::MemberName;
+use bellwether_raft::network::faults::{Link, Way};
 use bellwether_store::Ask;
 
 use super::Session;
 
-pub use crate::node::consensus::network::faults::{Counts, Rules};
 pub use bellwether_base::env::failing_disk::{Armed, Fault};
+pub use bellwether_raft::network::faults::{Counts, Rules};
 
 /// The faults that can be switched on at a node in the laboratory.
 pub struct Lab<'a>(&'a Shared);

@@ -1,15 +1,15 @@
 //! Data for people who watch a node: its state, its view of the other members, the end of its log,
 //! and the latest events.
 
-use crate::node::consensus::events;
 use bellwether_base::error::Result;
 use bellwether_base::types::MemberName;
+use bellwether_raft::events;
 
 use super::{Session, Status};
 
-pub use crate::node::consensus::events::{EventKind, VoteAnswer};
-pub use crate::node::consensus::network::sent::{MESSAGE_KINDS, MessageKind, SentCounts};
-pub use crate::node::consensus::view::View;
+pub use bellwether_raft::events::{EventKind, VoteAnswer};
+pub use bellwether_raft::network::sent::{MESSAGE_KINDS, MessageKind, SentCounts};
+pub use bellwether_raft::view::View;
 pub use bellwether_wal::{EntryHead, EntryKind};
 
 /// As many entries as fit on one line of the web page.

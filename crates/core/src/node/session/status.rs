@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::node::consensus::election::Fitness;
-use crate::node::consensus::types::Aim;
-use crate::node::consensus::view::{MemberView, Summary, View};
-use crate::node::consensus::{Consensus, LARGE_PACKETS_LOST};
 use crate::node::health::no_leader;
 use crate::node::membership::changes::MemberStatus;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
+use bellwether_raft::election::Fitness;
+use bellwether_raft::types::Aim;
+use bellwether_raft::view::{MemberView, Summary, View};
+use bellwether_raft::{Consensus, LARGE_PACKETS_LOST};
 
 use super::Session;
 use super::ops::AlarmKind;

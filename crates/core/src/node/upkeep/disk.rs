@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::node::consensus::Consensus;
-use crate::node::consensus::election::{successor, transfer_view};
 use crate::node::health::Health;
 use bellwether_base::env::Disk;
 use bellwether_base::types::ElectionPolicy;
+use bellwether_raft::Consensus;
+use bellwether_raft::election::{successor, transfer_view};
 use bellwether_store::Store;
 use bellwether_wal::Log;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::node::consensus::Consensus;
 use crate::node::watch::limits::LEADERLESS_ELECTIONS;
+use bellwether_raft::Consensus;
 
 /// True while there is no leader. Streams of clients that need a leader follow this value.
 #[derive(Default)]

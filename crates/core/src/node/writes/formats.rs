@@ -21,13 +21,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::node::consensus::Consensus;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{Caller, Command, caller};
 use bellwether_base::proto::{FIRST_FORMAT, peer as pb};
 use bellwether_base::types::MemberId;
+use bellwether_raft::Consensus;
 use bellwether_store::Store;
 
 /// The oldest format that this version writes.

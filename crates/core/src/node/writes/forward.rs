@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::ask::{Answer, Question};
-use crate::node::consensus::network::pool::{Lane, Peer};
-use crate::node::consensus::network::{refusal_kind, was_never_sent};
 use crate::node::health::not_leader;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::peer::{self as pb, forward_reply};
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::ask::{Answer, Question};
+use bellwether_raft::network::pool::{Lane, Peer};
+use bellwether_raft::network::{refusal_kind, was_never_sent};
 
 use super::Writes;
 use super::formats::format_of;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures::future::{Either, join_all};
 use tokio::time::Instant;
 
-use crate::node::consensus::types::PersistedSlot;
-use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::not_leader;
 use crate::node::narrate::writes::WriteStory;
 use bellwether_base::env::threads::{AnswerSender, Answers};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
+use bellwether_raft::types::PersistedSlot;
+use bellwether_raft::{Consensus, ProposeError};
 use bellwether_store::Store;
 
 use super::batch::{Clocks, encode};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::node::consensus::types::{Aim, Member, decode_member};
 use bellwether_base::proto::log;
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
+use bellwether_raft::types::{Aim, Member, decode_member};
 
 /// One founder: a name, one life of its disk, and where it is reached.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use crate::node::consensus::{self, Consensus};
 use crate::node::health::{Exit, Health};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId};
+use bellwether_raft::Consensus;
 use bellwether_wal::{Log, Vote};
 
 use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, decide, must_abandon};
@@ -152,7 +152,7 @@ impl Bootstrap {
         let Some(set) = self.local.identity.lock().founders().cloned() else {
             return Err(io::Error::other("nothing to begin: no founding set is recorded"));
         };
-        consensus::seed(&self.log, &set.members()).await?;
+        bellwether_raft::seed(&self.log, &set.members()).await?;
         self.local.change_identity(|identity| {
             let cluster = set.cluster();
             let member = member_id(cluster, &identity.name, identity.incarnation);

@@ -13,13 +13,13 @@ use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::node::consensus::types::{Aim, Member, encode_member};
 use crate::node::membership::directory::Directory;
 use crate::node::membership::identity::{Identity, Membership, Origin};
 use crate::node::membership::invalid;
 use bellwether_base::env::World;
 use bellwether_base::proto::log::{EtcdData, VoterSet};
 use bellwether_base::types::{ClusterId, LogId, MemberId};
+use bellwether_raft::types::{Aim, Member, encode_member};
 use bellwether_store::Restored;
 use bellwether_wal::{Entry, EntryKind, Log};
 

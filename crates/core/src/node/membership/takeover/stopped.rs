@@ -7,7 +7,6 @@ use std::io;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::node::consensus::types::encode_member;
 use crate::node::membership::changes::awaited;
 use crate::node::membership::invalid;
 use crate::node::storage::etcd::{EtcdLog, EtcdSnapshot, EtcdTable, TableFile, entries_after};
@@ -15,6 +14,7 @@ use bellwether_base::env::{Disk, Workers};
 use bellwether_base::proto::etcdserverpb::AlarmMember;
 use bellwether_base::proto::log::{EtcdData, Membership, VoterSet};
 use bellwether_base::proto::peer::NewMember;
+use bellwether_raft::types::encode_member;
 use bellwether_store::{BackupFile, Restored};
 
 use super::members::{self, EtcdMember, MEMBER_CHANGE, Roster};

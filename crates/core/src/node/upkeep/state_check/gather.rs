@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::consensus::Consensus;
-use crate::node::consensus::network::pool::{Lane, Peer};
-use crate::node::consensus::view::MemberView;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, MemberId};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::pool::{Lane, Peer};
+use bellwether_raft::view::MemberView;
 use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
 use super::judge::{Holds, Report, Verdict, judge};

@@ -31,7 +31,6 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::node::consensus::{Consensus, ProposeError};
 use crate::node::health::{Alarm, Health, list};
 use crate::node::membership::hello::LocalNode;
 use crate::node::writes::batch::{self, Clocks};
@@ -40,6 +39,7 @@ use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::{Command, StateCheck, command};
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, LogIndex, Role};
+use bellwether_raft::{Consensus, ProposeError};
 use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 
 use self::judge::Verdict;

@@ -6,9 +6,9 @@ use std::future::ready;
 use futures::{StreamExt, stream};
 
 use super::*;
-use crate::node::consensus::network::server::RaftServer;
-use crate::node::consensus::testing::{LONG, ME, start};
-use crate::node::consensus::types::vote_to_pb;
+use crate::network::server::RaftServer;
+use crate::testing::{LONG, ME, start};
+use crate::types::vote_to_pb;
 use bellwether_base::env::Workers;
 use bellwether_base::env::net::{Listener, Net, RealNet};
 use bellwether_base::proto::peer as pb;

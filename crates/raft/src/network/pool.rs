@@ -502,7 +502,7 @@ impl PeerPool {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use crate::node::consensus::timing::tests::DEFAULTS;
+    use crate::timing::tests::DEFAULTS;
     use bellwether_base::env::clock::SystemClock;
     use bellwether_base::env::net::{self, BoxStream, Listener};
     use bellwether_base::proto::peer::Run;

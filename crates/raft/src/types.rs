@@ -42,7 +42,7 @@ pub enum Aim {
 }
 
 /// Only tests use it, such as openraft's conformance suite.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Default for Member {
     fn default() -> Self {
         let name = MemberName::parse("node").expect("a valid name");

@@ -38,7 +38,7 @@ use super::replicate::replicate;
 use super::sent::MessageKind;
 use super::snapshot;
 
-pub(in crate::node::consensus) type RpcError = RPCError<TypeConfig>;
+pub(crate) type RpcError = RPCError<TypeConfig>;
 pub(super) type AppendRequest = AppendEntriesRequest<TypeConfig>;
 pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
 

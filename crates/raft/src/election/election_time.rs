@@ -40,7 +40,7 @@ pub fn election_time(timing: Timing, vote_time: Duration, term: Term, led: Term)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::consensus::timing::tests::DEFAULTS;
+    use crate::timing::tests::DEFAULTS;
 
     #[test]
     fn each_failed_election_doubles_the_time_of_the_next_one() {

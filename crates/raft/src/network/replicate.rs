@@ -188,7 +188,7 @@ mod tests {
     use super::super::ask::Answer;
     use super::super::pool::tests::pool;
     use super::*;
-    use crate::node::consensus::types::{Member, RaftVote};
+    use crate::types::{Member, RaftVote};
     use bellwether_base::env::net::MEMBER_PREFACE;
     use bellwether_base::types::MemberId;
 

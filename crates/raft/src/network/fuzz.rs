@@ -3,9 +3,7 @@
 use prost::Message;
 
 use super::server::{append_from_pb, vote_request_from_pb};
-use crate::node::consensus::types::{
-    decode_membership, decode_membership_bytes, entry_to_pb, log_id_to_pb, vote_to_pb,
-};
+use crate::types::{decode_membership, decode_membership_bytes, entry_to_pb, log_id_to_pb, vote_to_pb};
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer as pb;
 use bellwether_fuzz::{explore, mutate};

@@ -198,8 +198,8 @@ mod tests {
     use futures::stream;
 
     use super::*;
-    use crate::node::consensus::testing::storage;
-    use crate::node::consensus::types::RaftEntry;
+    use crate::testing::storage;
+    use crate::types::RaftEntry;
     use bellwether_base::env::Disk;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::proto::BATCH_FORMAT;

@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::config::Config;
 use bellwether_base::types::MemberId;
 
 use super::check_quorum::CheckQuorum;
@@ -106,14 +105,6 @@ pub struct Timing {
     /// True if an operator has set the election timeout. Then it does not grow with the round trip.
     pub is_fixed: bool,
     pub round_trip: Duration,
-}
-
-impl From<&Config> for Timing {
-    /// The times for a node that has not been measured.
-    fn from(config: &Config) -> Self {
-        let Config { heartbeat, election_timeout, election_timeout_is_fixed: is_fixed, .. } = *config;
-        Self { heartbeat, election_timeout, is_fixed, round_trip: Duration::ZERO }.at(None)
-    }
 }
 
 impl Timing {

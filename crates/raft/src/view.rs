@@ -69,7 +69,7 @@ impl MemberView {
 }
 
 /// Only tests use it.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Default for MemberView {
     fn default() -> Self {
         let Member { name, url, incarnation, aim } = Member::default();

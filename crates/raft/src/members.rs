@@ -116,7 +116,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::node::consensus::testing::{ME, start};
+    use crate::testing::{ME, start};
     use bellwether_base::env::Workers;
 
     #[tokio::test]

@@ -71,7 +71,7 @@ fn endpoint(url: &str) -> Result<Endpoint, tonic::transport::Error> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
-/// Counts the bytes in both `counters`. Boxed for the same reason as [`Node::run`](crate::node::Node::run).
+/// Counts the bytes in both `counters`. Boxed for the same reason as `Node::run`.
 fn connect(
     net: Arc<dyn Net>,
     endpoint: Endpoint,

@@ -341,7 +341,7 @@ fn replay(text: &str) -> String {
 
 #[test]
 fn elections_match_their_traces() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node/consensus/election/tests");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/election/tests");
     let files = std::fs::read_dir(&dir).expect("the traces").map(|entry| entry.expect("a file").path());
     let mut files: Vec<PathBuf> =
         files.filter(|file| file.extension().is_some_and(|kind| kind == "txt")).collect();
