@@ -6,6 +6,6 @@
 pub mod cli;
 
 pub use bellwether_base::{env, error, metrics, proto, types};
-pub use bellwether_core::{config, node};
 pub use bellwether_lab as lab;
+pub use bellwether_node::{self as node, config};
 pub use bellwether_server::{api, serve, web};

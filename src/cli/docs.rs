@@ -6,7 +6,7 @@ use clap::{Args, Command, ValueEnum};
 
 use super::{Failure, etcd, output};
 use crate::api::surfaces::{CALLS, HTTP, Life, Limit, Right, Terms};
-use crate::config::Settings;
+use bellwether_node::config::Settings;
 
 const MIB: u32 = 1 << 20;
 const MS_PER_SECOND: u32 = 1000;

@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 
 use super::{Failure, cannot, etcd_data, output};
-use crate::config::Config;
-use crate::node::Node;
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::{Workers, etcd_around};
+use bellwether_node::Node;
+use bellwether_node::config::Config;
 
 pub fn describe(config: &Config) -> Result<(), Failure> {
     crate::serve::check_files(config).map_err(|error| Failure::error(format!("{error:#}")))?;

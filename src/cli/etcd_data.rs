@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use super::{Failure, cannot, output};
-use crate::node::{EtcdMember, Restored, StoppedEtcd};
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::workers::Workers;
+use bellwether_node::{EtcdMember, Restored, StoppedEtcd};
 
 pub fn describe(dir: &Path) -> Result<(), Failure> {
     let disk = OverlayDisk::of_etcd(dir, &std::env::temp_dir()).map_err(cannot("read", dir))?;

@@ -17,7 +17,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 
-use crate::config::LogSettings;
+use bellwether_node::config::LogSettings;
 
 /// Libraries that log a lot, each with its highest level unless `LOG_LEVEL` names the library.
 ///
@@ -25,7 +25,7 @@ use crate::config::LogSettings;
 /// reports the same event once. The engine also returns what it logs as an error, and this crate decides
 /// which of these errors matter: the errors of a node that stops do not.
 const QUIET: [(&str, LevelFilter); 5] = [
-    (crate::node::ENGINE_LOG_TARGET, LevelFilter::OFF),
+    (bellwether_node::ENGINE_LOG_TARGET, LevelFilter::OFF),
     ("hyper", LevelFilter::WARN),
     ("h2", LevelFilter::WARN),
     ("tonic", LevelFilter::WARN),

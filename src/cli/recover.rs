@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::snapshot::Restore;
 use super::{Failure, cannot, endpoints, output, stopped};
-use crate::config::Config;
-use crate::node::{BackupFile, Survivor};
+use bellwether_node::config::Config;
+use bellwether_node::{BackupFile, Survivor};
 
 #[derive(Debug, clap::Args)]
 pub struct Recover {

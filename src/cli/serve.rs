@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{Failure, dry_run, endpoints, etcd, logging, output, settings};
-use crate::config::{Config, WrittenSettings};
+use bellwether_node::config::{Config, WrittenSettings};
 
 /// The time for which a node may drain after its parent has ended. After that, the process exits immediately.
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);

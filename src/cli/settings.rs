@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use crate::config::WrittenSettings;
+use bellwether_node::config::WrittenSettings;
 
 /// Adds the settings of the environment, and of the file that `--config` names, to the flags.
 pub fn complete(written: &mut WrittenSettings) {

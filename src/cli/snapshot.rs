@@ -14,10 +14,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::endpoints::{self, Call, Endpoints};
 use super::target::{Target, directory_of, is_writable};
 use super::{Failure, cannot, etcd_data, output, settings, stopped};
-use crate::config::{Config, WrittenSettings};
-use crate::node::{self, BackupFile, HashCheck, Restored};
 use bellwether_base::env::World;
 use bellwether_base::env::workers::Workers;
+use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_node::{BackupFile, HashCheck, Restored};
 
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";
@@ -345,7 +345,7 @@ impl Restore {
     pub async fn found(&self, config: &Config, backup: &BackupFile<File>) -> Result<(), Failure> {
         let dir = &config.data_dir;
         let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
-        let restored = node::found_with(config, &world, backup, self.bump_revision).await;
+        let restored = bellwether_node::found_with(config, &world, backup, self.bump_revision).await;
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;
         output::done(format_args!(

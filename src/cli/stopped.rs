@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Failure, cannot, output};
-use crate::config::Config;
-use crate::node::Survivor;
 use bellwether_base::env::Workers;
 use bellwether_base::env::overlay::OverlayDisk;
+use bellwether_node::Survivor;
+use bellwether_node::config::Config;
 
 /// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory.
 /// `temporary` gets files without names.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::endpoints::{self, Call, Endpoints};
 use super::{Failure, output};
-use crate::node::session::ops::KeyRange;
+use bellwether_node::session::ops::KeyRange;
 
 const ROOT: &str = "root";
 

@@ -7,5 +7,4 @@ pub mod serve;
 pub mod server;
 pub mod web;
 
-use bellwether_core::{config, node};
 use bellwether_lab as lab;

@@ -27,13 +27,13 @@ use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 
 use crate::api::{self, Protocols, etcd, http, surfaces};
-use crate::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
-use crate::node::{Exit, Node, still_opening, take_over};
 use crate::server::{self, Application, Door, DoorSecurity, Entrance, Life, Limits, ReplyBody, RequestBody};
 use bellwether_base::env::net::{Audience, Listener, Remote, bind_file};
 use bellwether_base::env::threads::run_on;
 use bellwether_base::env::{Security, World, open_files, process};
 use bellwether_base::metrics::Metrics;
+use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
+use bellwether_node::{Exit, Node, still_opening, take_over};
 
 pub use self::credentials::check_files;
 
@@ -416,11 +416,11 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::config::Settings;
     use bellwether_base::env::clock::SystemClock;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::env::net::{Net, RealNet};
     use bellwether_base::env::{Disk, File, Threads, Workers};
+    use bellwether_node::config::Settings;
 
     #[derive(clap::Parser)]
     struct Cli {

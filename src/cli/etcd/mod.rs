@@ -19,7 +19,7 @@ use self::written::Written;
 use super::serve::Serve;
 use super::{Failure, dry_run, output};
 use crate::api::etcd::ETCD_VERSION;
-use crate::config::WrittenSettings;
+use bellwether_node::config::WrittenSettings;
 
 /// The name of the program under which it takes the flags of etcd.
 pub const PROGRAM: &str = "etcd";

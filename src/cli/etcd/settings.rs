@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use super::go;
 use super::table::Effect;
 use super::written::Written;
-use crate::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
-use crate::node::has_node;
 use bellwether_base::env::etcd_around;
+use bellwether_node::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
+use bellwether_node::has_node;
 
 /// The directory in etcd's data directory that belongs to Bellwether. The files of etcd stay as they are.
 const DATA_DIR: &str = "bellwether";
@@ -244,7 +244,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::Config;
+    use bellwether_node::config::Config;
 
     fn resolve(flags: &str) -> (Result<Config, String>, Vec<String>) {
         let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();

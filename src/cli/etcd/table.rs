@@ -389,7 +389,7 @@ mod tests {
     use clap::{Args, Command};
 
     use super::*;
-    use crate::config::Settings;
+    use bellwether_node::config::Settings;
 
     /// The flags of `etcd --help` and of its source in version 3.7.3.
     const NAMES: &str = "advertise-client-urls auth-token auth-token-ttl auto-compaction-mode \

@@ -22,10 +22,10 @@ use crate::cli::bench::addresses;
 use crate::cli::command::Signals;
 use crate::cli::endpoints::{Access, Call, until_end};
 use crate::cli::{Failure, output};
-use crate::node::session::ops::KeyRange;
 use bellwether_base::proto::etcdserverpb::*;
 use bellwether_base::proto::mvccpb::event::EventType;
 use bellwether_base::proto::mvccpb::{Event, KeyValue};
+use bellwether_node::session::ops::KeyRange;
 
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";

@@ -18,8 +18,8 @@ use tracing_subscriber::registry::LookupSpan;
 use super::line::{LogLine, harmless, harmless_json};
 use super::repeats::Repeats;
 use super::targets;
-use crate::config::{LogFormat, LogSettings};
-use crate::node::WRITES_LOG_TARGET;
+use bellwether_node::WRITES_LOG_TARGET;
+use bellwether_node::config::{LogFormat, LogSettings};
 
 /// Fields that appear only in JSON lines.
 const CONTEXT: [&str; 2] = ["term", "revision"];

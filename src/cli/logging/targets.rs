@@ -61,6 +61,8 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether::serve", "bellwether_server::serve"),
     ("bellwether::server", "bellwether_server::server"),
     ("bellwether::server::connection", "bellwether_server::server::connection"),
+    ("bellwether_node", "bellwether_core::node"),
+    ("bellwether_node::data_dir", "bellwether_core::node::storage"),
     ("bellwether_raft", "bellwether_core::node::consensus"),
     ("bellwether_store", "bellwether_core::node::storage::mvcc"),
     ("bellwether_wal", "bellwether_core::node::storage::log"),

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::{Up, control};
 use crate::cli::context::Context;
 use crate::cli::{Failure, certs, settings};
-use crate::config::{Source, WrittenSettings};
-use crate::node::{WRITES_LOG_TARGET, has_node};
 use bellwether_base::env::etcd_around;
+use bellwether_node::config::{Source, WrittenSettings};
+use bellwether_node::{WRITES_LOG_TARGET, has_node};
 
 /// Limit of nodes. More voters do not make a local cluster safer, and each one takes memory and a port.
 pub const MAX_NODES: u16 = 15;

@@ -10,8 +10,8 @@ use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, header};
 
 use super::surfaces::{self, Right, Route};
-use crate::config::Config;
 use crate::server::FromSocket;
+use bellwether_node::config::Config;
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, POST, PUT, DELETE, OPTIONS");
 const REQUEST_HEADERS: HeaderValue = HeaderValue::from_static(

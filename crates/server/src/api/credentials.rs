@@ -10,10 +10,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{Extensions, HeaderMap, HeaderName, header};
 
-use crate::node::session::{Credentials, ReadOptions, Session};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::Unauthorized;
+use bellwether_node::session::{Credentials, ReadOptions, Session};
 
 use super::surfaces::Right;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::node::session::ops::Pace;
 use bellwether_base::error::Error;
+use bellwether_node::session::ops::Pace;
 
 /// Work on more bytes than this is long. Parsing or writing this much JSON takes about a tenth of a
 /// millisecond.

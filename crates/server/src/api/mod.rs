@@ -26,11 +26,11 @@ use ::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use axum::body::Body;
 use tonic::Status;
 
-use crate::node::session::Session;
-use crate::node::{Caller, Node};
 use admission::{Admission, LongCalls};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
+use bellwether_node::session::Session;
+use bellwether_node::{Caller, Node};
 use long_reads::LongReadQueue;
 
 /// Makes nginx pass on each part of a stream at once. By default, nginx waits until a buffer is full.

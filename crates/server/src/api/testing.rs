@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::config::Settings;
-use crate::node::{Caller, Node};
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::env::{Security, Threads, Workers, World, clock::SystemClock, net::RealNet};
 use bellwether_base::types::Role;
+use bellwether_node::config::Settings;
+use bellwether_node::{Caller, Node};
 
 #[derive(clap::Parser)]
 struct Cli {

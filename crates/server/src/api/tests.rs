@@ -23,10 +23,10 @@ use super::admission::{Admission, LongCalls};
 use super::surfaces::{CALLS, Call, HTTP, HttpSurface, LAB_PREFIX, Limit, Right, Route};
 use super::testing::leading_node;
 use super::{Protocols, etcd, http as plain};
-use crate::node::session::ops::{Permission, PermissionKind, UserChange};
-use crate::node::session::{Session, WriteOptions};
-use crate::node::{Caller, Node};
 use bellwether_base::proto::etcdserverpb::RangeRequest;
+use bellwether_node::session::ops::{Permission, PermissionKind, UserChange};
+use bellwether_node::session::{Session, WriteOptions};
+use bellwether_node::{Caller, Node};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/security.md");
 /// The marks around the table in the page.

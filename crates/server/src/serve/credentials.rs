@@ -8,8 +8,8 @@ use std::path::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use crate::config::{AuthToken, Certificates, Config};
 use bellwether_base::env::{Jwt, Secret, Security, Tls, random, tls};
+use bellwether_node::config::{AuthToken, Certificates, Config};
 
 /// An attacker could guess a shorter secret.
 const MIN_SECRET_BYTES: usize = 16;

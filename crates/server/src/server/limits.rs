@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Config;
+use bellwether_node::config::Config;
 
 /// The default for servers without a configuration. A node takes `MAX_CONNECTIONS` from its settings.
 pub const MAX_CONNECTIONS: usize = 4096;

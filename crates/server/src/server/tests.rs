@@ -11,9 +11,9 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::config::{Certificates, TlsConfig};
 use bellwether_base::env::net::{MEMBER_PREFACE, Net, RealNet};
 use bellwether_base::env::tls::{self, Tls, issue};
+use bellwether_node::config::{Certificates, TlsConfig};
 
 struct Running {
     authority: String,

@@ -3,11 +3,11 @@
 use tonic::{Code, Request, Status};
 
 use super::{Answer, Api, Result};
-use crate::node::session::Written;
-use crate::node::session::ops::{Done, Permission, PermissionKind, Unauthorized, UserChange};
 use bellwether_base::proto::authpb;
 use bellwether_base::proto::etcdserverpb::auth_server::Auth as Service;
 use bellwether_base::proto::etcdserverpb::*;
+use bellwether_node::session::Written;
+use bellwether_node::session::ops::{Done, Permission, PermissionKind, Unauthorized, UserChange};
 
 pub struct Auth(pub Api);
 

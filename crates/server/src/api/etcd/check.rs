@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{Refused, Result};
-use crate::node::session::ops::KeyRange;
 use bellwether_base::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_base::proto::etcdserverpb::request_op::Request;
 use bellwether_base::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+use bellwether_node::session::ops::KeyRange;
 
 /// Limit of the comparisons in a transaction, and of the operations in a branch.
 pub const MAX_TXN_OPS: usize = 128;

@@ -3,15 +3,15 @@
 use tonic::Request;
 
 use super::{Answer, Api, Refused, Result};
-use crate::config::parse_node_url;
-use crate::node::MemberStatus;
-use crate::node::session::ops::{MemberAddress, MemberChange, NewMember};
 use bellwether_base::proto::etcdserverpb::cluster_server::Cluster as Service;
 use bellwether_base::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse,
 };
+use bellwether_node::MemberStatus;
+use bellwether_node::config::parse_node_url;
+use bellwether_node::session::ops::{MemberAddress, MemberChange, NewMember};
 
 pub struct Cluster(pub Api);
 

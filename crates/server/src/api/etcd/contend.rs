@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::long_calls::Waiter;
 use super::{Api, Refused, Result};
-use crate::node::session::LinedUp;
+use bellwether_node::session::LinedUp;
 
 impl Api {
     /// Puts the caller into the queue, and calls `served` when the caller is first. The waiter gets the

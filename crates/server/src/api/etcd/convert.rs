@@ -1,10 +1,6 @@
 //! Converts etcd's messages to the node's types, and back.
 
 use super::header;
-use crate::node::session::ops::{
-    Compare, Comparison, Delete, KeyRange, KeyValue, Put, RangeQuery, RangeResult, RevisionBounds, Sort,
-    SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
-};
 use bellwether_base::proto::etcdserverpb as pb;
 use bellwether_base::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use bellwether_base::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -16,6 +12,10 @@ use bellwether_base::proto::etcdserverpb::{
 };
 use bellwether_base::proto::mvccpb;
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{
+    Compare, Comparison, Delete, KeyRange, KeyValue, Put, RangeQuery, RangeResult, RevisionBounds, Sort,
+    SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
+};
 
 pub fn range(request: RangeRequest) -> RangeQuery {
     // Every key has a higher revision, so a range with this upper bound is empty.

@@ -6,14 +6,14 @@ use tonic::{Request, Status};
 
 use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
-use crate::node::session::LinedUp;
-use crate::node::session::ops::TxnDone;
 use bellwether_base::proto::etcdserverpb::ResponseHeader;
 use bellwether_base::proto::v3electionpb::election_server::Election as Service;
 use bellwether_base::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use bellwether_node::session::LinedUp;
+use bellwether_node::session::ops::TxnDone;
 
 pub struct Election(pub Api);
 

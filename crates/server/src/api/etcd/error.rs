@@ -2,8 +2,8 @@
 
 use tonic::{Code, Status};
 
-use crate::node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 use bellwether_base::error::{Error, Refusal};
+use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
 /// The reason for which a call is refused. The texts are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]

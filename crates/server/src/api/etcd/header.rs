@@ -1,8 +1,8 @@
 //! The header of every etcd reply.
 
-use crate::node::Session;
 use bellwether_base::proto::etcdserverpb::ResponseHeader;
 use bellwether_base::types::Revision;
+use bellwether_node::Session;
 
 use super::Api;
 

@@ -4,13 +4,13 @@ use tonic::Request;
 
 use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result, check, convert};
-use crate::node::session::ops::{Deleted, PutDone};
 use bellwether_base::proto::etcdserverpb::kv_server::Kv as Service;
 use bellwether_base::proto::etcdserverpb::request_op::Request as Operation;
 use bellwether_base::proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use bellwether_node::session::ops::{Deleted, PutDone};
 
 pub struct Kv(pub Api);
 

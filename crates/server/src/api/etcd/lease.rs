@@ -9,8 +9,6 @@ use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
 use crate::api::credentials::KeptHead;
 use crate::api::surfaces::params::{MAX_TTL_S, MIN_TTL_S};
-use crate::node::session::LeaseState;
-use crate::node::session::ops::Granted;
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::proto::etcdserverpb::lease_server::Lease as Service;
 use bellwether_base::proto::etcdserverpb::{
@@ -18,6 +16,8 @@ use bellwether_base::proto::etcdserverpb::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
+use bellwether_node::session::LeaseState;
+use bellwether_node::session::ops::Granted;
 
 /// Limit of concurrent keep-alives on one stream. The next one is read when one of them has been answered.
 const MAX_PIPELINED: usize = 64;

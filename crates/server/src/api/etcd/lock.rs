@@ -4,10 +4,10 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::{Answer, Api, Refused, Result};
-use crate::node::session::LinedUp;
 use bellwether_base::proto::etcdserverpb::DeleteRangeRequest;
 use bellwether_base::proto::v3lockpb::lock_server::Lock as Service;
 use bellwether_base::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use bellwether_node::session::LinedUp;
 
 pub struct Lock(pub Api);
 

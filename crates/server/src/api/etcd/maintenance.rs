@@ -5,7 +5,6 @@ use tonic::{Request, Status};
 
 use super::long_calls::Replies;
 use super::{Answer, Api, Refused, Result};
-use crate::node::session::ops::{AlarmKind, BACKUP_VERSION, RaisedAlarm};
 use bellwether_base::proto::etcdserverpb::alarm_request::AlarmAction;
 use bellwether_base::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use bellwether_base::proto::etcdserverpb::maintenance_server::Maintenance as Service;
@@ -16,6 +15,7 @@ use bellwether_base::proto::etcdserverpb::{
     StatusResponse,
 };
 use bellwether_base::types::{MemberId, Revision, Role};
+use bellwether_node::session::ops::{AlarmKind, BACKUP_VERSION, RaisedAlarm};
 
 /// The version of etcd whose interface this is.
 pub const ETCD_VERSION: &str = "3.7.3";
@@ -30,7 +30,7 @@ impl Api {
         let stats = self.session.stats();
         let bytes = i64::try_from(stats.disk_bytes).unwrap_or(i64::MAX);
         let quota = i64::try_from(self.session.quota_bytes()).unwrap_or(i64::MAX);
-        let leads = |member: &&crate::node::MemberStatus| Some(&member.name) == status.leader.as_ref();
+        let leads = |member: &&bellwether_node::MemberStatus| Some(&member.name) == status.leader.as_ref();
         let me = status.members.iter().find(|member| Some(member.id) == status.member);
         let no_leader = status.leader.is_none().then(|| Refused::NoLeader.to_string());
         let say = |alarm: AlarmMember| {

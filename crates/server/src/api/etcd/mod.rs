@@ -51,7 +51,6 @@ use super::admission::{Admission, LongCalls};
 use super::credentials::{self, Head, KeptHead};
 use super::long_reads::LongReadQueue;
 use super::surfaces::{self, CALLS, Call};
-use crate::node::session::{ReadOptions, Session, WriteOptions};
 use bellwether_base::metrics::RequestLabels;
 use bellwether_base::metrics::etcd::{CallMetrics, CallTable};
 use bellwether_base::proto::etcdserverpb::auth_server::AuthServer;
@@ -62,6 +61,7 @@ use bellwether_base::proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use bellwether_base::proto::health::health_server::HealthServer;
 use bellwether_base::proto::v3electionpb::election_server::ElectionServer;
 use bellwether_base::proto::v3lockpb::lock_server::LockServer;
+use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 
 pub use check::MAX_TXN_OPS;
 pub use direct::Direct;

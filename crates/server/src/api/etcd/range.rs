@@ -31,11 +31,11 @@ use tonic::Status;
 use super::direct::{NOT_COMPRESSED, PREFIX_BYTES};
 use super::{Api, Refused, Result, check, convert};
 use crate::api::long_reads::LongReadQueue;
-use crate::node::session::ops::{KeyValue, Pace, RangeRead};
 use crate::server::REQUEST_LIFE;
 use bellwether_base::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_base::proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use bellwether_base::proto::mvccpb;
+use bellwether_node::session::ops::{KeyValue, Pace, RangeRead};
 
 /// A reply with more bytes of rows than this is sent while it is read. Up to this many bytes are held twice
 /// for a moment, which is less than a request may hold.

@@ -23,14 +23,14 @@ use super::error::code_name;
 use super::long_calls::Replies;
 use super::{Answer, Api, GZIP, Refused};
 use crate::api::credentials::KeptHead;
-use crate::node::session::ops::KeyRange;
-use crate::node::session::{Told, Watches};
-use crate::node::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 use bellwether_base::error::Error;
 use bellwether_base::proto::etcdserverpb::watch_create_request::FilterType;
 use bellwether_base::proto::etcdserverpb::watch_request::RequestUnion;
 use bellwether_base::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::KeyRange;
+use bellwether_node::session::{Told, Watches};
+use bellwether_node::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 
 /// A response with more bytes is cut into fragments if its client can join them. This is the size that etcd
 /// allows a request.

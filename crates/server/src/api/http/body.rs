@@ -93,7 +93,7 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
-    use crate::config::Memory;
+    use bellwether_node::config::Memory;
 
     fn room() -> Budget {
         Budget::new(Memory::FULL.body_bytes)

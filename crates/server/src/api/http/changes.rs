@@ -9,9 +9,9 @@ use super::query::{self, Params};
 use super::rows::{DEFAULT_ROWS, Page, Row};
 use super::{App, range, reply, watch};
 use crate::api::surfaces::Route;
-use crate::node::Session;
-use crate::node::session::ops::{Change, KeyRange, PageLimit};
 use bellwether_base::types::Revision;
+use bellwether_node::Session;
+use bellwether_node::session::ops::{Change, KeyRange, PageLimit};
 
 /// The size of one step, which takes some hundred microseconds.
 const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
@@ -113,7 +113,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::node::session::ops::KeyValue;
+    use bellwether_node::session::ops::KeyValue;
 
     #[test]
     fn rows_say_what_they_are() {

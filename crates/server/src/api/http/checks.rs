@@ -6,9 +6,9 @@ use http::{Response, StatusCode};
 
 use super::error::{ApiError, ApiResult};
 use super::{query, reply};
-use crate::node::Session;
-use crate::node::session::ReadOptions;
-use crate::node::session::ops::AlarmKind;
+use bellwether_node::Session;
+use bellwether_node::session::ReadOptions;
+use bellwether_node::session::ops::AlarmKind;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Check {

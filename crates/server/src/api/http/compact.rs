@@ -8,8 +8,8 @@ use serde::Serialize;
 use super::error::{ApiError, ApiResult};
 use super::{query, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::{Session, WriteOptions};
 use bellwether_base::types::{Ack, Revision};
+use bellwether_node::session::{Session, WriteOptions};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

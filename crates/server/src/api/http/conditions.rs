@@ -4,8 +4,8 @@
 use http::{HeaderMap, HeaderName, header};
 
 use super::error::ApiError;
-use crate::node::session::ops::Condition;
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::Condition;
 
 /// The condition that a write has for the key, if any.
 pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {

@@ -9,9 +9,9 @@ use crate::api::long_reads;
 use crate::api::surfaces::HTTP;
 use crate::api::surfaces::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use crate::api::testing::leading_node;
-use crate::config::Memory;
-use crate::node::Caller;
 use crate::server::Limits;
+use bellwether_node::Caller;
+use bellwether_node::config::Memory;
 
 const PAGE: &str = include_str!("../../../../../docs/http-api.md");
 

@@ -15,10 +15,10 @@ use super::reply::{self, OCTETS};
 use super::value::{self, ShownValue};
 use super::{App, MAX_VALUE_BYTES, body, query};
 use crate::api::surfaces::Route;
-use crate::node::session::Session;
 use crate::server::RequestBody;
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
+use bellwether_node::session::Session;
 
 const KIND: &str = "elections";
 

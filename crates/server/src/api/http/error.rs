@@ -13,9 +13,9 @@ use serde::Serialize;
 
 use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use super::{percent, reply, sse};
-use crate::node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
+use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
 pub type ApiResult = Result<Response<Body>, ApiError>;
 type Text = Cow<'static, str>;

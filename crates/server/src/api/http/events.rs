@@ -16,11 +16,11 @@ use super::error::ApiResult;
 use super::members::MemberReply;
 use super::{query, sse};
 use crate::api::admission::LongCalls;
-use crate::node::session::Session;
-use crate::node::session::observe::{
+use bellwether_base::types::{LogIndex, MemberName, Revision, Role, Term};
+use bellwether_node::session::Session;
+use bellwether_node::session::observe::{
     Event, EventKind, MESSAGE_KINDS, MessageKind, Observation, SentCounts, View, VoteAnswer,
 };
-use bellwether_base::types::{LogIndex, MemberName, Revision, Role, Term};
 
 /// The time between two looks at the node: as fast as a person can follow.
 const LOOK: Duration = Duration::from_millis(100);

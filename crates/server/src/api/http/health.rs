@@ -13,8 +13,8 @@ use serde::Serialize;
 use super::error::ApiResult;
 use super::{checks, query, reply};
 use crate::api::etcd::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
-use crate::node::session::ops::AlarmKind;
-use crate::node::{Session, Status};
+use bellwether_node::session::ops::AlarmKind;
+use bellwether_node::{Session, Status};
 
 pub async fn live(session: &Session) -> ApiResult {
     Ok(match session.alive().await {

@@ -14,9 +14,9 @@ use super::value::{self, ShownValue};
 use super::{key, query, reply};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
-use crate::node::session::Session;
-use crate::node::session::ops::{HistoryQuery, KeyVersion};
 use bellwether_base::types::Revision;
+use bellwether_node::session::Session;
+use bellwether_node::session::ops::{HistoryQuery, KeyVersion};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 
 use super::error::ApiError;
 use crate::api::surfaces::{HttpSurface, Right};
-use crate::node::session::{IdempotencyKey, Session};
+use bellwether_node::session::{IdempotencyKey, Session};
 
 pub const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const REPLAY: HeaderName = HeaderName::from_static("idempotent-replay");

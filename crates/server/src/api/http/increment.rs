@@ -9,9 +9,9 @@ use serde::Serialize;
 use super::error::ApiResult;
 use super::{conditions, idempotency, key, query, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::ops::{Increment, Incremented};
-use crate::node::session::{Session, Written};
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{Increment, Incremented};
+use bellwether_node::session::{Session, Written};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

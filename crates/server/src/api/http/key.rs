@@ -20,11 +20,11 @@ use super::value::{self, ShownValue};
 use super::{App, KEY_PREFIX, MAX_KEY_BYTES, MAX_VALUE_BYTES, body, conditions, idempotency, percent};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
-use crate::node::Leadership;
-use crate::node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
-use crate::node::session::{Session, Written};
 use crate::server::RequestBody;
 use bellwether_base::types::{Ack, MemberName, Revision};
+use bellwether_node::Leadership;
+use bellwether_node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
+use bellwether_node::session::{Session, Written};
 
 /// Bytes of a reply beyond its key and value.
 const REPLY_OVERHEAD_BYTES: usize = 256;

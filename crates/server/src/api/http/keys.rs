@@ -8,10 +8,10 @@ use super::error::{ApiError, ApiResult};
 use super::rows::{DEFAULT_ROWS, Page, Row};
 use super::{App, idempotency, query, range, reply};
 use crate::api::surfaces::Route;
-use crate::node::Session;
-use crate::node::session::Written;
-use crate::node::session::ops::{Delete, Deleted, KeyRange, RangeQuery};
 use bellwether_base::types::Revision;
+use bellwether_node::Session;
+use bellwether_node::session::Written;
+use bellwether_node::session::ops::{Delete, Deleted, KeyRange, RangeQuery};
 
 #[derive(Serialize, JsonSchema)]
 pub struct KeysHead {

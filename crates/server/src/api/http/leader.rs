@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::error::{ApiError, ApiResult};
 use super::{query, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::Session;
+use bellwether_node::session::Session;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

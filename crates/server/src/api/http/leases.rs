@@ -18,10 +18,10 @@ use super::error::{ApiError, ApiResult};
 use super::query::{self, Params, TimeToLive};
 use super::{App, idempotency, reply, value};
 use crate::api::surfaces::Route;
-use crate::node::session::ops::{Condition, Granted, KeyValue, Put, PutDone};
-use crate::node::session::{LeaseState, ReadOptions, Session, WriteOptions, Written};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Ack, Revision};
+use bellwether_node::session::ops::{Condition, Granted, KeyValue, Put, PutDone};
+use bellwether_node::session::{LeaseState, ReadOptions, Session, WriteOptions, Written};
 
 /// Seconds that a lease lives if the client does not say how long, as in etcd's services for locks and
 /// elections.

@@ -11,8 +11,8 @@ use super::leases::LeaseId;
 use super::queue::{self, Contender, HeldReply, Name, Served};
 use super::{App, query, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::Session;
 use bellwether_base::types::Revision;
+use bellwether_node::session::Session;
 
 const KIND: &str = "locks";
 

@@ -10,11 +10,11 @@ use super::percent;
 use super::query::{self, Params};
 use super::reply;
 use crate::api::surfaces::Route;
-use crate::config::parse_node_url;
-use crate::node::MemberStatus;
-use crate::node::session::Session;
-use crate::node::session::ops::{MemberAddress, MemberChange, NewMember};
 use bellwether_base::types::{LogIndex, MemberId};
+use bellwether_node::MemberStatus;
+use bellwether_node::config::parse_node_url;
+use bellwether_node::session::Session;
+use bellwether_node::session::ops::{MemberAddress, MemberChange, NewMember};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -20,7 +20,7 @@ use super::{
 use crate::api::etcd::MAX_TXN_OPS;
 use crate::api::surfaces::params::{Param, Takes};
 use crate::api::surfaces::{HTTP, HttpSurface, LAB_PREFIX, Limit, Right, Route};
-use crate::node::Session;
+use bellwether_node::Session;
 
 const JSON: &str = "application/json";
 const PROBLEM: &str = "application/problem+json";

@@ -7,8 +7,8 @@ use http::{HeaderValue, StatusCode, header};
 use super::error::{ApiError, ApiResult};
 use super::reply;
 use crate::api::surfaces::Route;
-use crate::node::Session;
 use crate::web;
+use bellwether_node::Session;
 
 /// Not a file: the recording is built from the other files. A page that saves a recording adds the events.
 const RECORDING: &str = "recording.html";

@@ -24,10 +24,10 @@ use super::leases::{self, LeaseId};
 use super::query::{self, Params};
 use super::{idempotency, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::ops::{Condition, Delete, Granted, KeyRange, KeyValue};
-use crate::node::session::{Place, Session, WriteOptions};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{Condition, Delete, Granted, KeyRange, KeyValue};
+use bellwether_node::session::{Place, Session, WriteOptions};
 
 /// The longest name of a lock or an election in bytes, as for a file.
 pub const MAX_NAME_BYTES: usize = 255;

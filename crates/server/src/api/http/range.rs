@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::error::ApiError;
 use super::query::Params;
-use crate::node::session::ops::KeyRange;
+use bellwether_node::session::ops::KeyRange;
 
 /// The range of a request. Without any of these parameters, it is all keys.
 pub fn of(params: &Params<'_>) -> Result<KeyRange, ApiError> {

@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use super::error::ApiError;
 use super::query::Params;
-use crate::node::Leadership;
-use crate::node::session::{ReadOptions, Session, WriteOptions};
 use crate::server::passing;
 use bellwether_base::error::Error;
 use bellwether_base::types::{Ack, MemberName, Revision, Term};
+use bellwether_node::Leadership;
+use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 
 pub const REVISION: HeaderName = HeaderName::from_static("x-bellwether-revision");
 const TERM: HeaderName = HeaderName::from_static("x-bellwether-term");

@@ -17,9 +17,9 @@ use super::memory::{Budget, Share};
 use super::reply;
 use super::value::{self, ShownValue};
 use crate::api::long_reads::{LongReadQueue, Turn};
-use crate::config::Memory;
-use crate::node::session::ops::{KeyValue, Pace};
 use bellwether_base::types::Revision;
+use bellwether_node::config::Memory;
+use bellwether_node::session::ops::{KeyValue, Pace};
 
 /// Room for the fields before the rows: enough unless a key is very long.
 const HEAD_BYTES: usize = 256;

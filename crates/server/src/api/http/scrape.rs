@@ -13,9 +13,9 @@ use prometheus_client::registry::Registry;
 use super::error::{ApiError, ApiResult};
 use super::scrape_etcd::EtcdFigures;
 use super::{reply, scrape_text};
-use crate::node::session::ops::StoreStats;
-use crate::node::{MemberStatus, Session, Status};
 use bellwether_base::types::Role;
+use bellwether_node::session::ops::StoreStats;
+use bellwether_node::{MemberStatus, Session, Status};
 
 const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");

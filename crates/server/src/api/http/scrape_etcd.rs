@@ -11,9 +11,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::health::alarm_name;
 use super::scrape::as_gauge;
 use crate::api::etcd::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
-use crate::node::Session;
 use bellwether_base::env::process::{self, ProcessUsage};
 use bellwether_base::types::Role;
+use bellwether_node::Session;
 
 pub struct EtcdFigures(pub Session);
 

@@ -9,8 +9,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::error::{ApiError, ApiResult};
 use super::reply;
 use crate::api::admission::LongCalls;
-use crate::node::session::{BackupParts, Rest, Session};
 use bellwether_base::error::Error;
+use bellwether_node::session::{BackupParts, Rest, Session};
 
 pub async fn get(session: &Session, limit: &LongCalls, parts: &request::Parts) -> ApiResult {
     let permit = limit.enter()?;

@@ -14,9 +14,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::error::ApiError;
 use super::{query, reply};
 use crate::api::surfaces::Route;
-use crate::node::session::Session;
 use crate::server::event_source;
 use bellwether_base::types::Revision;
+use bellwether_node::session::Session;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
 /// The id that makes a watch start again, whatever its `since` says.

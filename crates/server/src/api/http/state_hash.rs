@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::error::ApiResult;
 use super::reply;
 use crate::api::long_reads::LongReadQueue;
-use crate::node::Session;
+use bellwether_node::Session;
 
 #[derive(Serialize, JsonSchema)]
 pub struct HashReply {

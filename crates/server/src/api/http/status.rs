@@ -11,9 +11,9 @@ use super::error::ApiResult;
 use super::members::MemberReply;
 use super::{query, reply, value};
 use crate::api::surfaces::Route;
-use crate::node::session::ops::StoreStats;
-use crate::node::{LogFormats, Session, Status};
 use bellwether_base::types::{LogIndex, Revision};
+use bellwether_node::session::ops::StoreStats;
+use bellwether_node::{LogFormats, Session, Status};
 
 /// Keys in a reply without `limit`: as many as a terminal shows at a glance.
 const DEFAULT_KEYS: usize = 100;
@@ -146,8 +146,8 @@ fn status_reply<'a>(
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::node::MemberStatus;
     use bellwether_base::types::{MemberId, MemberName, Role};
+    use bellwether_node::MemberStatus;
 
     /// A leader with one follower that lags by three entries.
     pub fn example() -> Status {

@@ -21,12 +21,12 @@ use super::{App, MAX_KEY_BYTES, body, idempotency, range, reply};
 use crate::api::etcd::MAX_TXN_OPS;
 use crate::api::surfaces::Route;
 use crate::api::surfaces::params::MAX_ROWS;
-use crate::node::session::ops::{
-    Compare, Comparison, Delete, KeyRange, Put, RangeQuery, Txn, TxnDone, TxnOp, TxnReply, With,
-};
-use crate::node::session::{ReadOptions, Session, Written};
 use crate::server::RequestBody;
 use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{
+    Compare, Comparison, Delete, KeyRange, Put, RangeQuery, Txn, TxnDone, TxnOp, TxnReply, With,
+};
+use bellwether_node::session::{ReadOptions, Session, Written};
 
 /// The body of a request.
 #[derive(Debug, Deserialize)]

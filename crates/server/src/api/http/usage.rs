@@ -12,9 +12,9 @@ use super::error::{ApiError, ApiResult};
 use super::{query, range, reply, value};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
-use crate::node::Session;
-use crate::node::session::ops::{Pace, RangeQuery};
 use bellwether_base::types::Revision;
+use bellwether_node::Session;
+use bellwether_node::session::ops::{Pace, RangeQuery};
 
 /// Limit of parts in a reply. People do not read more, and the reply would grow with the number of keys.
 const MAX_PARTS: usize = 10_000;

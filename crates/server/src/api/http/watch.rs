@@ -26,13 +26,13 @@ use super::rows::Row;
 use super::{App, range, reply, sse};
 use crate::api::long_reads::LongReadQueue;
 use crate::api::surfaces::Route;
-use crate::node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
-use crate::node::session::{ReadOptions, Session, Told, Watches};
-use crate::node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 use bellwether_base::error::Error;
 use bellwether_base::proto::mvccpb::Event;
 use bellwether_base::proto::mvccpb::event::EventType;
 use bellwether_base::types::{Consistency, Revision};
+use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
+use bellwether_node::session::{ReadOptions, Session, Told, Watches};
+use bellwether_node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
 /// longer, usually for a minute.

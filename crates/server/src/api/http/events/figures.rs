@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::node::session::Session;
-use crate::node::session::observe::{EntryHead, EntryKind};
 use bellwether_base::metrics::RequestLabels;
 use bellwether_base::metrics::quantile::Buckets;
 use bellwether_base::types::{LogIndex, Term};
+use bellwether_node::session::Session;
+use bellwether_node::session::observe::{EntryHead, EntryKind};
 
 /// Requests that write keys, and requests that read keys, as the metrics name them.
 const WRITES: [(&str, &str); 5] = [

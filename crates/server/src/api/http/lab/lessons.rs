@@ -12,8 +12,8 @@ use crate::api::http::error::ApiResult;
 use crate::api::http::reply;
 use crate::api::surfaces::Route;
 use crate::lab::lessons::{self, Lesson};
-use crate::node::Session;
 use bellwether_base::env::supervisor::NodeAction;
+use bellwether_node::Session;
 
 #[derive(Serialize)]
 struct NamedLesson {

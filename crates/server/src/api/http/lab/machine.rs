@@ -10,10 +10,10 @@ use super::{lab, read};
 use crate::api::http::error::{ApiError, ApiResult};
 use crate::api::http::memory::Budget;
 use crate::api::http::reply;
-use crate::node::Session;
-use crate::node::session::lab::{Armed, Fault};
 use crate::server::RequestBody;
 use bellwether_base::env::threads::compute_for;
+use bellwether_node::Session;
+use bellwether_node::session::lab::{Armed, Fault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]

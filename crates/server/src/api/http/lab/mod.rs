@@ -19,9 +19,9 @@ use super::error::{ApiError, ApiResult};
 use super::memory::Budget;
 use super::{body, percent, query, reply};
 use crate::api::surfaces::Route;
-use crate::node::Session;
-use crate::node::session::lab::{Counts, Lab, LinkState, Rules, WayState};
 use crate::server::RequestBody;
+use bellwether_node::Session;
+use bellwether_node::session::lab::{Counts, Lab, LinkState, Rules, WayState};
 
 /// The longest delay. Longer delays only fill memory.
 const MAX_DELAY: Duration = Duration::from_secs(60);

@@ -11,9 +11,9 @@ use crate::api::http::error::{ApiError, ApiResult};
 use crate::api::http::memory::Budget;
 use crate::api::http::reply;
 use crate::api::surfaces::Route;
-use crate::node::Session;
 use crate::server::RequestBody;
 use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, Request};
+use bellwether_node::Session;
 
 #[derive(Serialize)]
 struct Nodes {

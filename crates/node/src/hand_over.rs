@@ -1,0 +1,162 @@
+//! Hands the leadership to another voter: before a stop, because of an alarm, or because an operator
+//! asks for it. Clients notice a short pause, and no write is lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::health::{Health, not_leader};
+use crate::writes::Writes;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::election::{successor, transfer_view};
+use bellwether_raft::view::MemberView;
+
+/// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
+/// a LAN, and grow with the round trip.
+const DRAIN_WRITES: Duration = Duration::from_millis(1500);
+/// Time limits for all attempts to hand over together, and for one attempt.
+const HAND_OVER: Duration = Duration::from_secs(4);
+const ONE_HAND_OVER: Duration = Duration::from_millis(1200);
+const POLL: Duration = Duration::from_millis(2);
+/// How often a leader in alarm looks for a member that can take over.
+const GIVE_WAY: Duration = Duration::from_millis(500);
+
+pub struct HandOver {
+    pub consensus: Consensus,
+    pub writes: Arc<Writes>,
+    pub election: ElectionPolicy,
+}
+
+impl HandOver {
+    /// Hands over the leadership of a node in alarm, as soon as another member can take over.
+    pub async fn give_way(self: Arc<Self>, health: Arc<Health>) {
+        let mut ticks = tokio::time::interval(GIVE_WAY);
+        loop {
+            ticks.tick().await;
+            if health.is_in_alarm() && !health.is_draining() {
+                self.give_up("because of the alarm").await;
+            }
+        }
+    }
+
+    /// Waits for the writes under way, then hands over if this node is the leader. `why` completes
+    /// the log message "Handing over to node-2 ...". Returns when this node is no longer the leader,
+    /// or when no other member can take over.
+    pub async fn give_up(&self, why: &str) {
+        let timing = self.consensus.timing();
+        soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.unanswered() == 0).await;
+        let deadline = Instant::now() + timing.allow(HAND_OVER, 6);
+        while self.leads() && Instant::now() < deadline {
+            let view = transfer_view(&self.consensus);
+            let Some(to) = successor(self.election, &view) else {
+                if view.voters.len() <= 1 {
+                    return;
+                }
+                // Followers that are alive catch up within a round trip.
+                tokio::time::sleep(POLL * 5).await;
+                continue;
+            };
+            self.transfer(to, why).await;
+        }
+        if self.leads() {
+            tracing::warn!("no other voter could take over {why}");
+        }
+    }
+
+    /// Hands the leadership to `to`, or to the first voter that answers. Returns the new leader.
+    pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
+        if !self.leads() {
+            return Err(not_leader(&self.consensus));
+        }
+        let deadline = Instant::now() + timeout;
+        let to = self.choose(to)?;
+        if to != self.consensus.me() {
+            self.hand_to(to).await?;
+        }
+        soon(deadline, || self.consensus.view().leader.is_some()).await;
+        let view = self.consensus.view();
+        let why = match view.leader.and_then(|leader| view.member(leader)) {
+            Some(leader) if leader.id == to => return Ok(leader.name.clone()),
+            Some(leader) => format!("{} leads now", leader.name),
+            None => format!("there is no leader after {timeout:?}"),
+        };
+        Err(Error::Unknown { why })
+    }
+
+    /// Checks whether the member that the operator asks for can lead, or finds one that can.
+    fn choose(&self, asked: Option<MemberId>) -> Result<MemberId> {
+        let me = self.consensus.me();
+        if asked == Some(me) {
+            return Ok(me);
+        }
+        if self.election == ElectionPolicy::HighestId {
+            let why = "with ELECTION=highest-id the highest name leads: it would take the leadership back";
+            return Err(Error::Invalid(why.to_owned()));
+        }
+        let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());
+        let stays = |member: &&MemberView| {
+            !member.draining && member.answered_ago.is_some_and(|ago| ago < lease) && member.id != me
+        };
+        let Some(asked) = asked else {
+            return view.voters().find(stays).map(|voter| voter.id).ok_or_else(|| not_now("no other voter"));
+        };
+        let voter = view.voters().find(|voter| voter.id == asked);
+        let voter = voter.ok_or_else(|| Error::Invalid("only a voter can lead".to_owned()))?;
+        if stays(&voter) { Ok(asked) } else { Err(not_now(voter.name.as_str())) }
+    }
+
+    /// Hands the leadership to `to`. First `to` must answer: a frozen node would take the
+    /// leadership and do nothing with it. Then writes pause until `to` has all of them.
+    async fn hand_to(&self, to: MemberId) -> Result<()> {
+        let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
+        let answers = || {
+            let ago = self.consensus.view().member(to).and_then(|member| member.answered_ago);
+            ago.is_some_and(|ago| ago < asked.elapsed())
+        };
+        let has_everything =
+            || transfer_view(&self.consensus).voters.iter().any(|voter| voter.id == to && voter.caught_up);
+        let missing = || not_now("that voter");
+        if !soon(asked + prompt, answers).await {
+            return Err(missing());
+        }
+        let paused = tokio::time::timeout(prompt, self.writes.pause()).await;
+        let _paused = paused.map_err(|_| missing())??;
+        if !soon(Instant::now() + prompt, has_everything).await {
+            return Err(missing());
+        }
+        self.transfer(to, "as requested").await;
+        Ok(())
+    }
+
+    fn leads(&self) -> bool {
+        self.consensus.reported_role().0.leader == Some(self.consensus.me())
+    }
+
+    async fn transfer(&self, to: MemberId, why: &str) {
+        let view = self.consensus.view();
+        let name = view.member(to).map(|member| member.name.to_string()).unwrap_or_default();
+        self.consensus.narrate(&format!("Handing over to {name} {why}"));
+        self.consensus.transfer(to).await;
+        soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;
+    }
+}
+
+fn not_now(who: &str) -> Error {
+    Error::NotReady {
+        why: format!("{who} does not answer in time, or is stopping; the leader does not change"),
+    }
+}
+
+/// Waits until `holds` returns true. Returns false if that does not happen before `deadline`.
+pub async fn soon(deadline: Instant, holds: impl Fn() -> bool) -> bool {
+    while !holds() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    true
+}

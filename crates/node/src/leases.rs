@@ -1,0 +1,152 @@
+//! The time of leases: which clock they follow, who ends them, and how much time is left.
+//!
+//! A client that holds a lock attaches the lock's key to a lease, and renews the lease as long as
+//! the client runs. If the client dies, the lease ends and its keys are deleted. All replicas must
+//! delete the keys at the same log entry, so the end of a lease is a replicated command, not a
+//! local timer:
+//!
+//! 1. Every batch carries the time of the leader's [`LeaseClock`] (`writes/batch.rs`). Apply
+//!    computes a lease's deadline from that time, so all replicas have the same deadline.
+//! 2. A keep-alive is a replicated command, too. So a new leader knows every renewal that was
+//!    answered.
+//! 3. Only the leader proposes to end leases: those whose deadline and a grace period have passed
+//!    on its clock ([`Leases::look_after`]). Apply checks the deadline again, so a renewal that came first
+//!    wins.
+//! 4. If there are leases but no writes, the leader writes the time alone to the log at intervals.
+//!    The next leader continues from that time.
+//! 5. Any node can tell how much time is left: it takes the deadline from its store, and the time from
+//!    the leader together with the read index (`lease_clock_ms` in `reads.rs`).
+//!
+//! Example: a lease of 10 s is granted when the clock shows 50 s, so its deadline is 60 s. With a
+//! grace period of 1 s, the leader ends the lease at 61 s.
+//!
+//! The effect of the commands is in `node/storage/mvcc/apply.rs`, the etcd messages are in
+//! `api/etcd/lease.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+
+use crate::health::Health;
+use crate::lease_clock::LeaseClock;
+use crate::writes::Writes;
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
+use bellwether_raft::Consensus;
+use bellwether_store::Store;
+
+/// How often a leader looks at its clock and for leases that are over. A lease ends late by this
+/// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no
+/// time.
+const LOOK: Duration = Duration::from_millis(200);
+/// After this time without a write, the leader writes the clock alone to the log. A change of
+/// leader can prolong a lease by this much.
+const TICK_EVERY_MS: u64 = 2_000;
+/// Leases that one command ends at most, so that no log entry takes long to apply.
+const MAX_EXPIRED_AT_ONCE: usize = 256;
+/// Timeout of one command of the leader. The next look shows whether the command was applied.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The command that the leases need from the leader now.
+#[derive(Debug, PartialEq)]
+enum Duty {
+    None,
+    Tick,
+    Expire(LeaseExpire),
+}
+
+impl Duty {
+    /// `first`: the leases with the earliest deadlines. `written_ms`: the time on the lease clock
+    /// at the last applied entry.
+    fn of(first: &[(i64, u64)], clock_ms: u64, written_ms: u64, grace_ms: u64) -> Self {
+        let until_ms = clock_ms.saturating_sub(grace_ms);
+        let over = first.iter().filter(|(_, deadline_ms)| *deadline_ms <= until_ms);
+        let ids: Vec<i64> = over.map(|(id, _)| *id).collect();
+        match first.is_empty() {
+            true => Duty::None,
+            false if !ids.is_empty() => Duty::Expire(LeaseExpire { ids, until_ms }),
+            false if clock_ms.saturating_sub(written_ms) >= TICK_EVERY_MS => Duty::Tick,
+            false => Duty::None,
+        }
+    }
+
+    fn command(self) -> Option<Op> {
+        match self {
+            Duty::None => None,
+            Duty::Tick => Some(Op::LeaseTick(LeaseTick {})),
+            Duty::Expire(expire) => Some(Op::LeaseExpire(expire)),
+        }
+    }
+}
+
+/// The leader's work for leases.
+pub struct Leases {
+    pub clock: LeaseClock,
+    pub store: Store,
+    pub writes: Arc<Writes>,
+    pub health: Arc<Health>,
+    pub consensus: Consensus,
+}
+
+impl Leases {
+    pub async fn look_after(self) {
+        let mut ticks = tokio::time::interval(LOOK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            while self.do_duty().await {}
+        }
+    }
+
+    /// Returns true if there may be more to do at once.
+    async fn do_duty(&self) -> bool {
+        let (leads, clock_ms) = self.clock.look();
+        if !leads || self.health.is_draining() || self.health.is_in_alarm() {
+            return false;
+        }
+        let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
+        let written_ms = self.store.lease_clock_ms();
+        // The answer to a keep-alive can be on its way for that long without the election of another leader.
+        let grace = self.consensus.timing().lease();
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
+        let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
+        let Some(op) = duty.command() else { return false };
+        // If the write fails, the next look finds the same work.
+        self.writes.submit_as_leader(op, self.consensus.timing().allow(WRITE_TIMEOUT, 2)).await.is_ok()
+            && full
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GRACE_MS: u64 = 1_000;
+
+    fn duty(first: &[(i64, u64)], clock_ms: u64) -> Duty {
+        Duty::of(first, clock_ms, 4_000, GRACE_MS)
+    }
+
+    #[test]
+    fn without_leases_nothing_is_written() {
+        assert_eq!(duty(&[], 1_000_000), Duty::None);
+    }
+
+    #[test]
+    fn a_lease_ends_after_its_deadline_and_the_grace() {
+        let leases = [(7, 4_000), (8, 5_000), (9, 5_001)];
+        assert_eq!(duty(&leases, 4_999), Duty::None);
+        let expire = |ids, until_ms| Duty::Expire(LeaseExpire { ids, until_ms });
+        assert_eq!(duty(&leases, 5_000), expire(vec![7], 4_000));
+        assert_eq!(duty(&leases, 6_000), expire(vec![7, 8], 5_000));
+    }
+
+    #[test]
+    fn the_clock_is_written_down_when_nothing_else_is() {
+        let leases = [(7, 100_000)];
+        assert_eq!(duty(&leases, 4_000 + TICK_EVERY_MS - 1), Duty::None);
+        assert_eq!(duty(&leases, 4_000 + TICK_EVERY_MS), Duty::Tick);
+    }
+}

@@ -1,0 +1,135 @@
+//! A member of a cluster. The only way into it is [`Node::session`].
+//!
+//! Each module has one subject:
+//!
+//! - [`session`]: the operations that clients can ask for, and their types;
+//! - `reads`, `writes`: the services that carry reads and writes through the cluster;
+//! - `watch`, `leases`: work that goes on after its request was answered;
+//! - `membership`: founding a cluster, joining one, and changing its members;
+//! - `peers`: the service that other members call;
+//! - `health`: the reasons for which this node refuses requests;
+//! - `hand_over`: the change to another leader, before a stop or on request;
+//! - `upkeep`: disk space, compaction, and comparing states;
+//! - `narrate`: the story of this node in its log;
+//! - `consensus`: openraft and its network; `storage`: everything on disk.
+//!
+//! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and
+//! returns only when the node must end. Before a stop, [`Node::drain`] hands over the leadership. A node
+//! depends only on its configuration and its `World`, and has no process-wide state.
+//!
+//! The modules are services: each gets what it uses when `life` builds it. Only `life` and [`session`] know the
+//! whole node.
+
+pub mod config;
+mod data_dir;
+mod hand_over;
+mod health;
+mod lease_clock;
+mod leases;
+mod life;
+mod membership;
+mod narrate;
+mod peers;
+mod reads;
+mod retry;
+pub mod session;
+mod upkeep;
+mod writes;
+
+// For benches and tests outside this crate alone: everybody else goes through a session.
+#[cfg(not(feature = "testing"))]
+mod watch;
+#[cfg(feature = "testing")]
+pub mod watch;
+
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+
+use http::{Request, Response};
+use tokio::time::Instant;
+use tonic::body::Body;
+use tower::util::BoxCloneSyncService;
+
+use self::config::Config;
+use bellwether_base::env::{Threads, World};
+use bellwether_base::metrics::Metrics;
+
+use self::health::Health;
+use self::membership::bootstrap::run::Bootstrap;
+use self::membership::hello::LocalNode;
+use self::peers::{PeerService, Running};
+use self::reads::Reads;
+use self::upkeep::leaderless::Leaderless;
+use bellwether_base::env::failing_disk::DiskFaults;
+use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_raft::network::faults::Faults;
+use bellwether_store::Store;
+use bellwether_wal::Log;
+
+pub use self::data_dir::has_node;
+pub use self::health::{Alarm, Exit};
+pub use self::membership::changes::MemberStatus;
+pub use self::membership::restore::found_with;
+pub use self::membership::survivors::Survivor;
+pub use self::membership::takeover::{EtcdMember, StoppedEtcd, take_over};
+pub use self::narrate::writes::TARGET as WRITES_LOG_TARGET;
+pub use self::peers::still_opening;
+pub use self::session::{Caller, Leadership, Session, Status};
+pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+pub use self::writes::formats::LogFormats;
+pub use bellwether_raft::ENGINE_LOG_TARGET;
+pub use bellwether_store::{BackupFile, HashCheck, Restored};
+
+/// A running node; clones share it.
+#[derive(Clone)]
+pub struct Node {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    config: Arc<Config>,
+    world: World,
+    metrics: Arc<Metrics>,
+    local: Arc<LocalNode>,
+    log: Log,
+    store: Store,
+    health: Arc<Health>,
+    reads: Arc<Reads>,
+    watching: watch::Hub,
+    leaderless: Arc<Leaderless>,
+    logins: Arc<session::Logins>,
+    backups: session::Backups,
+    bootstrap: Bootstrap,
+    /// Empty until this node is a member of a cluster.
+    running: Arc<OnceLock<Arc<Running>>>,
+    started: Instant,
+    /// The last run stopped cleanly, so the table has everything that clients have seen.
+    rested: bool,
+    /// Faults of the network between this node and others.
+    faults: Faults,
+    /// Faults of the disk. Only `--lab` allows them.
+    disk_faults: DiskFaults,
+    /// Jumps of the wall clock. Only `--lab` allows them.
+    jumping_clock: JumpingClock,
+}
+
+impl Node {
+    pub fn config(&self) -> &Config {
+        &self.shared.config
+    }
+
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.shared.metrics
+    }
+
+    /// The threads that serve requests.
+    pub fn threads(&self) -> &Threads {
+        &self.shared.world.threads
+    }
+
+    /// The gRPC service that other members call. Its type is hidden, so that it is compiled with this crate.
+    pub fn peer_service(&self) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
+        let service = PeerService { local: self.shared.local.clone(), running: self.shared.running.clone() };
+        BoxCloneSyncService::new(service.server())
+    }
+}

@@ -1,0 +1,425 @@
+//! The life of a node: opened, run, drained, stopped.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use bellwether_base::env::{Disk, Workers, World};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
+
+use super::hand_over::HandOver;
+use super::health::{Exit, Health};
+use super::lease_clock::LeaseClock;
+use super::leases::Leases;
+use super::membership::addresses::{self, Locator};
+use super::membership::bootstrap::run::Bootstrap;
+use super::membership::changes::Members;
+use super::membership::directory::{Directory, State};
+use super::membership::hello::LocalNode;
+use super::membership::identity::Identity;
+use super::membership::register::{Progress, Registration};
+use super::membership::runs::Runs;
+use super::membership::takeover;
+use super::narrate::writes::WriteStory;
+use super::peers::{Running, watch_refusals};
+use super::reads::{ClusterReads, Reads};
+use super::session::{Backups, Logins};
+use super::upkeep::disk::DiskSpace;
+use super::upkeep::state_check::{Checks, StateComparer};
+use super::upkeep::{at_rest, compaction};
+use super::watch::Ended;
+use super::writes::batch::Clocks;
+use super::writes::formats::Versions;
+use super::writes::{Writer, Writes};
+use super::{Node, Shared, narrate, watch};
+use crate::data_dir::forget_log_and_store;
+use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
+use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_raft::network::faults::Faults;
+use bellwether_raft::network::pool::PeerRefusal;
+use bellwether_raft::{Consensus, Options, election};
+use bellwether_store::Store;
+use bellwether_wal::Log;
+
+/// How often it is looked whether something has ended this node.
+const FAILURE_CHECK: Duration = Duration::from_millis(200);
+
+/// The tasks of a running node. All have one type, for which tokio's code is compiled once.
+#[derive(Default)]
+struct Tasks(JoinSet<()>);
+
+impl Tasks {
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.spawn(task.boxed());
+    }
+}
+
+/// Makes the first writes to a usable directory, and counts this start.
+fn start_storage(
+    mut directory: Directory,
+    config: &Config,
+    world: &World,
+    metrics: &Arc<Metrics>,
+) -> io::Result<(Identity, Log, Store)> {
+    let World { disk, workers, .. } = world;
+    directory.tidy(disk.as_ref())?;
+    let Directory { state, mut identity, log, table } = directory;
+    if identity.begun().is_none() {
+        identity.first_format = config.newest_format;
+    }
+    if matches!(state, State::Empty) {
+        // A log or a table without an identity would be refused.
+        identity.save(disk.as_ref())?;
+    }
+
+    let log = Log::start(log, disk.clone(), workers, config.into(), metrics.clone())?;
+    let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
+    let store = Store::start(table, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
+
+    // A killed process may have renamed the table without a sync.
+    disk.sync_dir("")?;
+    identity.table_index = Some(table_index(&store));
+    identity.count_start(disk.as_ref())?;
+    Ok((identity, log, store))
+}
+
+fn table_index(store: &Store) -> LogIndex {
+    store.durable().last.map_or(0, |last| last.index)
+}
+
+/// An error of the disk, and what to do about it.
+fn with_advice(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
+            "the disk of DATA_DIR is full: {error}. Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all acknowledged writes"
+        ),
+        _ => error.to_string(),
+    }
+}
+
+impl Node {
+    /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
+    /// has the data of a member.
+    pub fn check_directory(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<bool> {
+        Directory::inspect(disk, name, workers).usable().map(|found| found.identity.begun().is_some())
+    }
+
+    /// Reads the directory, and refuses it unchanged unless its parts belong together. Then the workers of the
+    /// log and the store start. Nothing is sent yet. A large store takes minutes. Needs a tokio runtime.
+    pub fn open(config: Config, mut world: World, metrics: Arc<Metrics>) -> io::Result<Self> {
+        let disk_faults = DiskFaults::default();
+        let jumping_clock = JumpingClock::new(world.clock.clone());
+        if config.lab {
+            world.disk = Arc::new(FailingDisk::new(world.disk, disk_faults.clone()));
+            world.clock = Arc::new(jumping_clock.clone());
+        }
+        let disk = world.disk.clone();
+        let directory = Directory::inspect(disk.as_ref(), &config.name, &world.workers).usable()?;
+        takeover::check_present(&directory.identity, world.etcd.as_ref())?;
+        let opened = start_storage(directory, &config, &world, &metrics);
+        let (identity, log, store) =
+            opened.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+
+        let faults = match config.lab || !config.replication_delay.is_zero() {
+            true => Faults::possible(config.replication_delay),
+            false => Faults::default(),
+        };
+        let health = Arc::new(Health::new(identity.alarm.clone()));
+        let limits = watch::limits::Limits {
+            window_bytes: config.memory.watch_bytes,
+            ..watch::limits::Limits::new(config.watch_progress_interval)
+        };
+        let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
+        let config = Arc::new(config);
+        let local = Arc::new(LocalNode {
+            config: config.clone(),
+            net: world.net.clone(),
+            disk: disk.clone(),
+            uses_tls: world.security.tls.is_some(),
+            identity: Mutex::new(identity),
+            acquaintances: Mutex::default(),
+            hello_times: Default::default(),
+        });
+        let shared = Shared {
+            faults,
+            watching,
+            leaderless: Arc::default(),
+            reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
+            logins: Arc::new(Logins::new(&config, &world, store.clone())),
+            backups: Backups::default(),
+            disk_faults,
+            jumping_clock,
+            bootstrap: Bootstrap { local: local.clone(), log: log.clone(), health: health.clone() },
+            local,
+            health,
+            config,
+            world,
+            metrics,
+            log,
+            store,
+            rested: at_rest::take(disk.as_ref())?,
+            running: Arc::default(),
+            started: Instant::now(),
+        };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Runs until something ends the node. Everything it started ends with it.
+    ///
+    /// This is a boxed future, because rustc compiles an `async fn` in each crate that polls it. Consensus would
+    /// be compiled with the program, and not with this crate.
+    pub fn run(&self) -> BoxFuture<'_, Exit> {
+        Box::pin(async {
+            let mut tasks = Tasks::default();
+            let exit = match self.join_cluster(&mut tasks).await {
+                Ok(running) => self.watch(&running.consensus).await,
+                Err(exit) => exit,
+            };
+            // Consensus reports a failure of the storage in its own terms.
+            let exit = match self.shared.log.failure().or_else(|| self.shared.store.failure()) {
+                Some(error) => Exit::Failed(format!("this node stopped: {}", with_advice(&error))),
+                None => exit,
+            };
+            if let Exit::Failed(why) = &exit {
+                self.shared.health.fail(why.clone());
+            }
+            tasks.0.shutdown().await;
+            self.stop().await;
+            match exit {
+                // They have no data. The next start must not read them while this node's workers close them.
+                Exit::StartAfresh => {
+                    forget_log_and_store(self.shared.world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
+                }
+                Exit::Failed(_) => exit,
+            }
+        })
+    }
+
+    /// Stops serving clients, without an interruption for them: new writes go to other members, writes
+    /// under way are answered, and another member becomes the leader.
+    pub async fn drain(&self) {
+        self.shared.health.drain();
+        self.shared.watching.end(Ended::Stopping);
+        let Some(running) = self.shared.running.get() else { return };
+        running.consensus.announce_draining();
+        running.hand_over.give_up("before the stop").await;
+    }
+
+    /// Returns when this member has known no leader for some election timeouts.
+    pub async fn leaderless(&self) {
+        self.shared.leaderless.begins().await;
+    }
+
+    /// Stops consensus after [`Node::drain`]; what is applied goes to disk, and what makes the
+    /// next start short.
+    pub async fn stop(&self) {
+        let Some(running) = self.shared.running.get() else { return };
+        running.consensus.shutdown().await;
+        if let Err(error) = self.shared.store.checkpoint().await {
+            tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
+        }
+        let store = &self.shared.store;
+        if self.shared.health.is_draining()
+            && let Err(error) =
+                self.shared.local.change_identity(|it| it.table_index = Some(table_index(store)))
+        {
+            tracing::warn!(%error, "cannot record how far the table has come");
+        }
+        // A draining node has already closed its port. A run that never recovered has less than an earlier one may
+        // have shown.
+        if self.shared.health.is_draining()
+            && self.shared.reads.has_recovered()
+            && store.durable().last == store.applied().last
+            && let Err(error) = at_rest::leave(self.shared.world.disk.as_ref())
+        {
+            tracing::warn!(%error, "cannot record the clean shutdown; local reads will wait for a leader after the next start");
+        }
+    }
+
+    /// Finds or founds the cluster, then starts the engine and the services that need a cluster.
+    async fn join_cluster(&self, tasks: &mut Tasks) -> Result<&Running, Exit> {
+        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
+        let is_first_run = {
+            let identity = local.identity.lock();
+            identity.begun().is_none() && identity.run.starts == 1
+        };
+        let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
+        let runs = Runs::load(world.disk.clone()).map_err(Exit::failed)?;
+        let started = self.start_consensus(cluster, me).await;
+        let (consensus, refusals) = started.map_err(Exit::failed)?;
+        let lease = LeaseClock::new(consensus.clone(), store.clone());
+        let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
+        let story = WriteStory::default();
+        let founding_format = local.identity.lock().founding_format();
+        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
+        let writer = Writer {
+            consensus: consensus.clone(),
+            clocks: clocks.clone(),
+            name: config.name.clone(),
+            store: store.clone(),
+            tail_bytes: config.memory.tail_bytes as u64,
+            story: story.clone(),
+            versions: versions.clone(),
+        };
+        let queue_bytes = config.memory.queue_bytes;
+        let (writes, batcher) = Writes::new(writer, health.clone(), metrics.clone(), queue_bytes);
+        let (reads, confirmer) = ClusterReads::new(consensus.clone(), lease.clone(), self.shared.rested);
+        self.shared.reads.join(reads.clone());
+        let (election, leader) = (config.election, consensus.clone());
+        let hand_over = Arc::new(HandOver { consensus: leader, writes: writes.clone(), election });
+        let comparer = self.compare_states(consensus.clone(), clocks, tasks);
+        tasks.spawn(hand_over.clone().give_way(health.clone()));
+        tasks.spawn(batcher);
+        tasks.spawn(confirmer);
+        let leases = Leases {
+            clock: lease.clone(),
+            store: store.clone(),
+            writes: writes.clone(),
+            health: health.clone(),
+            consensus: consensus.clone(),
+        };
+        tasks.spawn(leases.look_after());
+        tasks.spawn(consensus.clone().keep_connected());
+        tasks.spawn(consensus.clone().watch_large_packets());
+        tasks.spawn(consensus.clone().purge_after_snapshots());
+        tasks.spawn(election::drive(consensus.clone(), election, metrics.clone()));
+        tasks.spawn(narrate::narrate(consensus.clone()));
+        tasks.spawn(story.tell(consensus.clone()));
+        // It works for clients.
+        let feeding = feed_watchers(self.shared.watching.clone(), consensus.clone(), health.clone());
+        tasks.0.spawn_on(feeding, &world.threads.next_serving());
+        tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
+        tasks.spawn(reads.clone().recover());
+        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
+        let members = Arc::new(Members {
+            local: local.clone(),
+            consensus: consensus.clone(),
+            hand_over: hand_over.clone(),
+            health: health.clone(),
+            versions,
+            metrics: metrics.clone(),
+            changing: tokio::sync::Mutex::default(),
+        });
+        tasks.spawn(members.clone().look_after());
+        self.limit_space(consensus.clone(), writes.clone(), lease, tasks);
+        tasks.spawn(watch_refusals(health.clone(), refusals));
+        if let Some(tls) = world.security.tls.clone() {
+            let pool = consensus.pool().clone();
+            tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
+        }
+        let running = Running { consensus, writes, reads, hand_over, members, registration, comparer };
+        // A node joins a cluster only once.
+        Ok(self.shared.running.get_or_init(|| Arc::new(running)))
+    }
+
+    async fn start_consensus(
+        &self,
+        cluster: ClusterId,
+        me: MemberId,
+    ) -> io::Result<(Consensus, UnboundedReceiver<PeerRefusal>)> {
+        let Shared { config, world, metrics, local, log, store, faults, .. } = &*self.shared;
+        let options = Options {
+            cluster,
+            me,
+            run: local.identity.lock().run,
+            url: config.own_url(),
+            client_urls: config.listeners.client_urls.clone(),
+            name: config.name.clone(),
+            timing: local.timing(),
+            policy: config.election,
+            early_election: config.early_election,
+            snapshot_every: config.snapshot_every_entries,
+            log_keep: config.log_keep_entries,
+            newest_format: config.newest_format,
+        };
+        let addresses = addresses::load(world.disk.as_ref())?;
+        let (log, store, faults) = (log.clone(), store.clone(), faults.clone());
+        Consensus::start(options, world, log, store, faults, addresses, metrics.clone()).await
+    }
+
+    /// Compares this node's state with the other members' states.
+    fn compare_states(&self, consensus: Consensus, clocks: Clocks, tasks: &mut Tasks) -> Arc<StateComparer> {
+        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
+        if let Some(alarm) = health.alarm() {
+            tracing::error!("ALARM, from before the start: {alarm}");
+            consensus.set_state_differs(true);
+        }
+        let (local, health, metrics) = (local.clone(), health.clone(), metrics.clone());
+        let (workers, checks) = (world.workers.clone(), Checks::new(config.hash_check_interval));
+        let comparer = StateComparer { local, consensus, clocks, health, metrics, workers, checks };
+        let comparer = Arc::new(comparer);
+        if !config.hash_check_interval.is_zero() {
+            tasks.spawn(comparer.clone().compare(store.follow_marks()));
+        }
+        tasks.spawn(comparer.clone().propose_marks());
+        tasks.spawn(comparer.clone().watch_committed());
+        comparer
+    }
+
+    /// Registers this start with the other members, and finds members that have moved.
+    fn register(
+        &self,
+        consensus: Consensus,
+        versions: Arc<Versions>,
+        runs: Runs,
+        is_first_run: bool,
+        tasks: &mut Tasks,
+    ) -> Arc<Registration> {
+        let Shared { local, log, store, health, .. } = &*self.shared;
+        let (local, log, store, health) = (local.clone(), log.clone(), store.clone(), health.clone());
+        let (unnamed, progress) = (Mutex::default(), Progress::new(is_first_run));
+        consensus.addresses().set_client_urls(runs.client_urls());
+        let locator = Arc::new(Locator { local: local.clone(), consensus: consensus.clone(), unnamed });
+        let looking = locator.clone().look_for_silent();
+        let start = Registration { local, consensus, locator, log, store, runs, versions, health, progress };
+        let registration = Arc::new(start);
+        tasks.spawn(registration.clone().keep_registering());
+        tasks.spawn(looking);
+        registration
+    }
+
+    /// Limits the log and the history.
+    fn limit_space(&self, consensus: Consensus, writes: Arc<Writes>, lease: LeaseClock, tasks: &mut Tasks) {
+        let Shared { config, world, log, store, health, .. } = &*self.shared;
+        let (config, disk, health) = (config.clone(), world.disk.clone(), health.clone());
+        let (log, store) = (log.clone(), store.clone());
+        let space = Arc::new(DiskSpace { config, disk, log, store, consensus, health });
+        tasks.spawn(compaction::compact(space.clone(), writes, lease));
+        tasks.spawn(space.clone().limit_log());
+        tasks.spawn(space.clone().watch_space());
+        tasks.spawn(space.watch_stalls());
+    }
+
+    /// Returns when the node must end.
+    async fn watch(&self, consensus: &Consensus) -> Exit {
+        tokio::select! { biased;
+            why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
+            exit = self.shared.bootstrap.watch_over(consensus) => exit,
+            why = failure_of(&self.shared.health) => Exit::Failed(why),
+        }
+    }
+}
+
+/// Returns with the reason once some part of the node has reported a failure.
+async fn failure_of(health: &Health) -> String {
+    let mut ticks = tokio::time::interval(FAILURE_CHECK);
+    loop {
+        ticks.tick().await;
+        if let Some(why) = health.failure() {
+            return why;
+        }
+    }
+}
+
+async fn feed_watchers(watching: watch::Hub, consensus: Consensus, health: Arc<Health>) {
+    watching.feed(consensus.watch_applied(), || !health.is_in_alarm()).await;
+}

@@ -1,0 +1,274 @@
+//! Members that moved: another port, another host, another `ADVERTISE_URL`.
+//!
+//! The membership in the log has an address for each member. A member that starts elsewhere is
+//! found like this:
+//!
+//! 1. It registers with the others (`register`) and says by which URL and port it is reached.
+//!    Who hears that keeps to the address that works. Where none does, it tries what the member
+//!    said and its own `PEERS` ([`Locator::locate`]).
+//! 2. A node that cannot reach a member looks for it at its own `PEERS`, and asks whom it finds
+//!    there ([`Locator::look_for`]): so all may move at once.
+//! 3. A node that calls a member later and does not reach it looks in the same places
+//!    ([`Locator::look_for_silent`]).
+//! 4. Nobody is believed: an address counts when the member itself answers there. It is written
+//!    down before it is used ([`Locator::note_move`]).
+//! 5. The leader puts the new address into the membership (`changes`), where `/status`,
+//!    etcd's member list and members that come back find it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use crate::data_dir;
+use bellwether_base::env::Disk;
+use bellwether_base::proto::data as pb;
+use bellwether_base::proto::peer::{RegisterRequest, Run};
+use bellwether_base::types::MemberId;
+use bellwether_raft::Consensus;
+use bellwether_raft::network::addresses::{Addresses, Move};
+
+use super::hello::{Hello, LocalNode};
+
+/// What a message tells of where its sender is.
+#[derive(Clone, Debug, Default)]
+pub struct SenderPlace {
+    /// As the sender thinks that it is reached; empty from version 0.2.0.
+    pub url: String,
+    /// The connection came from there.
+    pub ip: Option<IpAddr>,
+}
+
+impl SenderPlace {
+    /// The URLs to try, the best first.
+    fn urls(&self) -> Vec<String> {
+        if self.url.is_empty() {
+            return Vec::new();
+        }
+        let seen = self.ip.and_then(|ip| with_host(&self.url, ip));
+        [self.url.clone()].into_iter().chain(seen).collect()
+    }
+}
+
+/// How often a member that is not reached is looked for: it may be down for long.
+const LOOK_FOR_SILENT: Duration = Duration::from_secs(5);
+/// Senders that the log does not name: a few new members at most.
+const MAX_UNNAMED: usize = 16;
+
+pub fn load(disk: &dyn Disk) -> io::Result<Addresses> {
+    let stored = data_dir::load_addresses(disk)?.unwrap_or_default();
+    let moved = |moved: pb::MovedMember| (MemberId(moved.member), Move { from: moved.from, to: moved.to });
+    Ok(Addresses::new(stored.moved.into_iter().map(moved).collect()))
+}
+
+fn store(disk: &dyn Disk, moves: BTreeMap<MemberId, Move>) -> io::Result<()> {
+    let moved =
+        |(member, Move { from, to }): (MemberId, Move)| pb::MovedMember { member: member.0, from, to };
+    let moved = moves.into_iter().map(moved).collect();
+    data_dir::store_addresses(disk, &pb::Addresses { format: data_dir::FORMAT, moved })
+}
+
+/// The same host with another port.
+fn with_port(url: &str, port: u32) -> Option<String> {
+    let (host, _) = url.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| host.contains("://"))?;
+    Some(format!("{host}:{port}"))
+}
+
+/// The same port on another host.
+fn with_host(url: &str, ip: IpAddr) -> Option<String> {
+    let (scheme, rest) = url.trim_end_matches('/').split_once("://")?;
+    let (_, port) = rest.rsplit_once(':')?;
+    Some(format!("{scheme}://{}", SocketAddr::new(ip, port.parse().ok()?)))
+}
+
+/// Finds the other members, and remembers where they are.
+pub struct Locator {
+    pub local: Arc<LocalNode>,
+    pub consensus: Consensus,
+    /// Members that the log does not name yet, and where they answered.
+    pub unnamed: Mutex<BTreeMap<MemberId, String>>,
+}
+
+impl Locator {
+    /// Where a member is: as the membership says, or as this node found it.
+    pub fn url_of(&self, member: MemberId) -> Option<String> {
+        let peer = self.consensus.peer(member).map(|peer| peer.url());
+        peer.or_else(|| self.unnamed.lock().get(&member).cloned())
+    }
+
+    /// Looks for members that this node called and did not reach, though they may be alive elsewhere.
+    pub async fn look_for_silent(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LOOK_FOR_SILENT).await;
+            for member in self.consensus.view().members {
+                if self.consensus.peer(member.id).is_some_and(|peer| peer.is_silent()) {
+                    self.look_for(member.id).await;
+                }
+            }
+        }
+    }
+
+    /// The addresses of `urls` at which that very member answers, in their order.
+    async fn answering(&self, member: MemberId, run: Option<Run>, urls: &[String]) -> Vec<(String, Hello)> {
+        let ask = |url: &String| {
+            let url = url.clone();
+            async move {
+                let hello = self.local.ask(&url).await;
+                hello.map(|hello| (url, hello))
+            }
+        };
+        let answered = join_all(urls.iter().map(ask)).await.into_iter().flatten();
+        let is_it = |hello: &Hello| hello.member == Some(member) && run.is_none_or(|run| run == hello.run);
+        answered.filter(|(_, hello)| is_it(hello)).collect()
+    }
+
+    /// Where a member is that has just registered; `None` when it is not reached anywhere.
+    pub async fn locate(&self, member: MemberId, request: &RegisterRequest) -> Option<String> {
+        let known = self.consensus.peer(member)?.url();
+        let run = request.header.as_ref().and_then(|header| header.run);
+        let here = self.answering(member, run, std::slice::from_ref(&known)).await.pop();
+        // While it is reached, only its own ADVERTISE_URL is better.
+        let candidates = match &here {
+            Some((_, hello)) => match &hello.answer.advertise {
+                Some(advertised) if *advertised != known => vec![advertised.clone()],
+                _ => return Some(known),
+            },
+            None => {
+                let guesses = [with_port(&known, request.port), Some(request.url.clone())];
+                guesses.into_iter().flatten().chain(self.local.config.peers.iter().cloned()).collect()
+            }
+        };
+        let found = self.answering(member, run, &candidates).await;
+        let advertised = found.iter().find(|(url, hello)| hello.answer.advertise.as_ref() == Some(url));
+        let Some((url, _)) = advertised.or(found.first()) else { return here.map(|(url, _)| url) };
+        self.note_move(member, url);
+        Some(url.clone())
+    }
+
+    /// Looks where this node itself is reached, for one that is alone: nobody else would tell it. False
+    /// when it is reached nowhere.
+    pub async fn locate_itself(&self) -> bool {
+        let (me, config) = (self.consensus.me(), &self.local.config);
+        let Some(known) = self.consensus.url_in_membership(me) else { return false };
+        let moved = with_port(&known, config.port.into());
+        let urls: Vec<String> = config.advertise_url.iter().cloned().chain([known]).chain(moved).collect();
+        let found = self.answering(me, None, &urls).await;
+        found.first().inspect(|(url, _)| self.note_move(me, url)).is_some()
+    }
+
+    /// Finds the sender of a message whom the log here does not name yet: where it says that it is, where it
+    /// calls from, or where the other members have it.
+    pub async fn find_unnamed(&self, member: MemberId, place: &SenderPlace) {
+        let found = match self.answering(member, None, &place.urls()).await.into_iter().next() {
+            Some((url, _)) => Some(url),
+            None => self.search(member).await.into_iter().next(),
+        };
+        let Some(url) = found else { return };
+        let mut unnamed = self.unnamed.lock();
+        if unnamed.len() >= MAX_UNNAMED {
+            unnamed.clear();
+        }
+        unnamed.insert(member, url);
+    }
+
+    pub fn forget_unnamed(&self, member: MemberId) {
+        self.unnamed.lock().remove(&member);
+    }
+
+    /// Looks for a member that does not answer where it should be; true when it was found.
+    pub async fn look_for(&self, member: MemberId) -> bool {
+        let found = self.search(member).await;
+        // It may have been silent for a moment only.
+        let known = self.consensus.view().member(member).map(|known| known.url.clone());
+        if let Some(url) = found.first()
+            && !found.iter().any(|url| Some(url) == known.as_ref())
+        {
+            self.note_move(member, url);
+        }
+        !found.is_empty()
+    }
+
+    /// The URLs at which a member answers, among those that this node and the other members know.
+    async fn search(&self, member: MemberId) -> Vec<String> {
+        let members = self.consensus.view().members.into_iter();
+        let known = members.filter(|other| other.id != self.consensus.me()).map(|other| other.url);
+        let asked: BTreeSet<String> = known.chain(self.local.config.peers.iter().cloned()).collect();
+        let ask = |url: &String| {
+            let url = url.clone();
+            async move { (self.local.ask(&url).await, url) }
+        };
+        let (mut found, mut hints) = (Vec::new(), Vec::new());
+        for (hello, url) in join_all(asked.iter().map(ask)).await {
+            let Some(hello) = hello else { continue };
+            if hello.member == Some(member) {
+                found.push(url);
+            }
+            hints.extend(hello.urls.into_iter().filter(|(id, url)| *id == member && !asked.contains(url)));
+        }
+        if found.is_empty() {
+            let hints: Vec<String> = hints.into_iter().map(|(_, url)| url).collect();
+            found.extend(self.answering(member, None, &hints).await.into_iter().map(|(url, _)| url));
+        }
+        found
+    }
+
+    /// Uses another address for a member from now on, also after a restart.
+    pub fn note_move(&self, member: MemberId, url: &str) {
+        let addresses = self.consensus.addresses();
+        let Some(from) = self.consensus.url_in_membership(member) else { return };
+        let before = addresses.find(member, &from);
+        if before == url {
+            return;
+        }
+        let moved = Move { from, to: url.to_owned() };
+        let mut moves = addresses.all();
+        moves.insert(member, moved.clone());
+        if let Err(error) = store(self.local.disk.as_ref(), moves) {
+            tracing::error!(%error, "cannot save the new address of a member; a restart of this node will forget it");
+        }
+        addresses.set(member, moved);
+        let name = self.consensus.view().member(member).map(|member| member.name.to_string());
+        tracing::info!("{} is reached at {url} now, no longer at {before}", name.unwrap_or_default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bellwether_base::env::fake_disk::FakeDisk;
+
+    #[test]
+    fn only_the_port_is_replaced() {
+        assert_eq!(with_port("http://node-2:4000", 5000).as_deref(), Some("http://node-2:5000"));
+        assert_eq!(with_port("http://[::1]:4000/", 5000).as_deref(), Some("http://[::1]:5000"));
+        assert_eq!(with_port("http://node-2", 5000), None);
+    }
+
+    #[test]
+    fn a_sender_is_tried_where_it_says_and_where_it_calls_from() {
+        let place = |url: &str, ip: &str| SenderPlace { url: url.to_owned(), ip: ip.parse().ok() };
+        assert_eq!(
+            place("http://node-4:4000", "10.0.0.4").urls(),
+            ["http://node-4:4000", "http://10.0.0.4:4000"]
+        );
+        assert_eq!(
+            place("https://node-4:4000/", "::1").urls(),
+            ["https://node-4:4000/", "https://[::1]:4000"]
+        );
+        assert_eq!(place("", "10.0.0.4").urls(), [""; 0]);
+    }
+
+    #[test]
+    fn moves_survive_a_restart() {
+        let disk = FakeDisk::new();
+        assert!(load(&disk).expect("an empty directory").all().is_empty());
+        let moved = Move { from: "http://a:1".to_owned(), to: "http://b:2".to_owned() };
+        let moves = BTreeMap::from([(MemberId(7), moved)]);
+        store(&disk, moves.clone()).expect("stored");
+        assert_eq!(load(&disk).expect("loads").all(), moves);
+    }
+}

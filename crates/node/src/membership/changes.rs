@@ -1,0 +1,503 @@
+//! Changes of who is in the cluster, one at a time, by the leader.
+//!
+//! An operator adds, removes, promotes and moves members ([`Members::change`]). A new member
+//! begins as a learner, which counts for no majority: so no change can take the majority away from
+//! those who have it. The leader lets a learner vote once it has everything ([`Members::look_after`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::hand_over::{HandOver, soon};
+use crate::health::{Health, not_leader};
+use crate::writes::formats::Versions;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::random;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::peer::change_members_reply::Result as Outcome;
+use bellwether_base::proto::peer::change_members_request::Change;
+use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
+use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_raft::network::connection::authority;
+use bellwether_raft::network::progress::SnapshotProgress;
+use bellwether_raft::types::{Aim, Member, decode_membership};
+use bellwether_raft::view::{MemberView, View, first_http};
+use bellwether_raft::{Consensus, ProposeError};
+
+use super::hello::LocalNode;
+
+/// Between two looks at what is left to do.
+const LOOK: Duration = Duration::from_millis(250);
+/// Between two questions who leads.
+const AGAIN: Duration = Duration::from_millis(50);
+/// A learner that lacks no more entries than this has nearly all: the rest comes within a moment.
+const NEARLY_ALL: u64 = 256;
+
+/// A member that has not answered for so long may be gone for good.
+const LOST_AFTER: Duration = Duration::from_secs(300);
+
+/// One member as this node knows it.
+#[derive(Clone, Debug)]
+pub struct MemberStatus {
+    pub name: MemberName,
+    pub id: MemberId,
+    /// The address for other members.
+    pub url: String,
+    /// The addresses for clients. Empty as long as this node does not know them.
+    pub client_urls: Vec<String>,
+    pub voter: bool,
+    /// It votes only when an operator promotes it.
+    pub stays_learner: bool,
+    /// False for one that an operator has added and that never started: its name is temporary.
+    pub has_started: bool,
+    /// On the leader: the last entry known to be on that member's disk.
+    pub matched: Option<LogIndex>,
+    /// The measured round trip from this node. `None` for this node, and for a member that does not answer.
+    pub round_trip: Option<Duration>,
+    /// The snapshot that the member receives, as far as this node knows.
+    pub snapshot: Option<SnapshotProgress>,
+    /// The version that it runs. `None`: it has not told this node yet.
+    pub version: Option<String>,
+}
+
+impl MemberStatus {
+    fn new(id: MemberId, member: Member, voter: bool, client_urls: Vec<String>) -> Self {
+        Self {
+            name: member.name,
+            id,
+            url: member.url,
+            client_urls,
+            voter,
+            stays_learner: !voter && member.aim == Aim::Learn,
+            has_started: member.incarnation != Incarnation::NONE,
+            matched: None,
+            round_trip: None,
+            snapshot: None,
+            version: None,
+        }
+    }
+
+    /// The URL that clients are told, or the one for members if there is no other.
+    pub fn client_url(&self) -> &str {
+        first_http(&self.client_urls).unwrap_or(&self.url)
+    }
+}
+
+/// What a change has led to.
+#[derive(Clone, Debug)]
+pub struct MembersChanged {
+    /// Whom it was about.
+    pub member: MemberId,
+    pub members: Vec<MemberStatus>,
+}
+
+fn unfit(why: Unfit, text: impl Into<String>) -> Error {
+    Error::Unfit(why, text.into())
+}
+
+/// The service that lists the members and changes them.
+pub struct Members {
+    pub local: Arc<LocalNode>,
+    pub consensus: Consensus,
+    pub hand_over: Arc<HandOver>,
+    pub health: Arc<Health>,
+    pub versions: Arc<Versions>,
+    pub metrics: Arc<Metrics>,
+    /// Held during a change, on the leader.
+    pub changing: tokio::sync::Mutex<()>,
+}
+
+impl Members {
+    pub fn list(&self, view: &View) -> Vec<MemberStatus> {
+        let version = |id: MemberId| match id == self.consensus.me() {
+            true => Some(env!("CARGO_PKG_VERSION").to_owned()),
+            false => self.versions.of(id).map(|version| version.name),
+        };
+        let status = |member: &MemberView| MemberStatus {
+            matched: member.matched,
+            round_trip: member.round_trip,
+            snapshot: member.snapshot,
+            version: version(member.id),
+            ..MemberStatus::new(member.id, member.member(), member.voter, member.client_urls.clone())
+        };
+        view.members.iter().map(status).collect()
+    }
+
+    /// Has the leader change the membership; waits for one while there is none.
+    pub async fn change(self: &Arc<Self>, change: Change, timeout: Duration) -> Result<MembersChanged> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            let changed = tokio::time::timeout_at(deadline, self.ask_leader(change.clone())).await;
+            match changed.map_err(|_| Error::Unknown { why: format!("no answer within {timeout:?}") })? {
+                // Nothing was changed.
+                Err(Error::NotLeader { .. } | Error::NoQuorum { .. })
+                    if Instant::now() + AGAIN < deadline =>
+                {
+                    tokio::time::sleep(AGAIN).await;
+                }
+                changed => return changed,
+            }
+        }
+    }
+
+    async fn ask_leader(self: &Arc<Self>, change: Change) -> Result<MembersChanged> {
+        let view = self.consensus.view();
+        let leader = view.leader.and_then(|leader| view.member(leader));
+        let leader = leader.ok_or_else(|| not_leader(&self.consensus))?;
+        if leader.id != self.consensus.me() {
+            return self.pass_on(leader, change).await;
+        }
+        let member = self.change_as_leader(change).await?;
+        Ok(MembersChanged { member, members: self.list(&self.consensus.view()) })
+    }
+
+    async fn change_as_leader(self: &Arc<Self>, change: Change) -> Result<MemberId> {
+        // Who leaves hands over, and the next leader does it. Where nobody can take over, it has to.
+        if change == Change::Remove(self.consensus.me().0)
+            && self.hand_over.move_leader(None, self.local.config.request_timeout).await.is_ok()
+        {
+            return Err(not_leader(&self.consensus));
+        }
+        // It goes on when nobody waits for it any more: half a change is the worst.
+        let members = self.clone();
+        let changed = tokio::spawn(async move { members.change_here(change).await }).await;
+        changed.map_err(|error| Error::Unknown { why: error.to_string() })?
+    }
+
+    async fn pass_on(&self, leader: &MemberView, change: Change) -> Result<MembersChanged> {
+        let unknown = |why: String| Error::Unknown { why };
+        let header = self.consensus.options().header_to(leader.id);
+        let request = pb::ChangeMembersRequest { header: Some(header), change: Some(change) };
+        let client = self.local.dial(&leader.url).await;
+        let mut client = client.map_err(|_| not_leader(&self.consensus))?;
+        let reply = client.change_members(request).await.map_err(|status| unknown(status.to_string()))?;
+        let reply = reply.into_inner();
+        match reply.result {
+            Some(Outcome::Done(member)) => {
+                let membership = decode_membership(&reply.membership.unwrap_or_default());
+                let membership = membership.map_err(|error| unknown(error.to_string()))?;
+                let voters: BTreeSet<u64> = membership.voter_ids().collect();
+                let members = membership.nodes().map(|(id, member)| {
+                    let client_urls = self.consensus.client_urls(MemberId(*id), &member.url);
+                    MemberStatus::new(MemberId(*id), member.clone(), voters.contains(id), client_urls)
+                });
+                Ok(MembersChanged { member: MemberId(member), members: members.collect() })
+            }
+            Some(Outcome::Refused(refused)) if refused.why() == Unfit::NotLeader => {
+                Err(not_leader(&self.consensus))
+            }
+            Some(Outcome::Refused(refused)) => Err(unfit(refused.why(), refused.text)),
+            Some(Outcome::Unknown(why)) => Err(unknown(why)),
+            None => Err(unknown("the reply is unknown to this version".to_owned())),
+        }
+    }
+
+    /// Answers a member that passed a change on.
+    pub async fn change_for(self: &Arc<Self>, change: Option<Change>) -> pb::ChangeMembersReply {
+        let Some(change) = change else { return refused(Unfit::NotLeader, String::new()) };
+        let result = match self.change_as_leader(change).await {
+            Ok(member) => Outcome::Done(member.0),
+            Err(Error::Unfit(why, text)) => return refused(why, text),
+            Err(Error::NotLeader { .. } | Error::NoQuorum { .. }) => {
+                return refused(Unfit::NotLeader, String::new());
+            }
+            Err(error) => Outcome::Unknown(error.to_string()),
+        };
+        let membership = self.consensus.membership_message();
+        pb::ChangeMembersReply { result: Some(result), membership: Some(membership) }
+    }
+
+    async fn change_here(&self, change: Change) -> Result<MemberId> {
+        let _alone = self.changing.lock().await;
+        let consensus = &self.consensus;
+        let failed = |error: ProposeError| match error {
+            ProposeError::NotLeader => not_leader(consensus),
+            ProposeError::Refused(why, text) => unfit(why, text),
+            ProposeError::Unknown(why) | ProposeError::Stopped(why) => Error::Unknown { why },
+        };
+        let view = complete_last_change(consensus).await.map_err(failed)?;
+        let find = |id: u64| {
+            view.member(MemberId(id))
+                .ok_or_else(|| unfit(Unfit::MemberNotFound, format!("unknown member {}", MemberId(id))))
+        };
+        let (id, done) = match change {
+            Change::Add(new) => {
+                url_is_free(&view.members, &new.url, None)?;
+                if new.replaces != 0 {
+                    find(new.replaces)?;
+                }
+                let id = MemberId(u64::from_le_bytes(random::bytes()).max(1));
+                let added = awaited(&new)?;
+                if added.aim == Aim::Learn {
+                    may_have_another_learner(&view.members, self.local.config.max_learners)?;
+                }
+                (id, consensus.set_members([(id, added)].into(), BTreeSet::new()).await)
+            }
+            Change::Move(MemberAddress { member, url }) => {
+                let member = find(member)?;
+                url_is_free(&view.members, &url, Some(member.id))?;
+                let moved = Member { url, ..member.member() };
+                (member.id, consensus.set_members([(member.id, moved)].into(), BTreeSet::new()).await)
+            }
+            Change::Remove(id) => {
+                let member = find(id)?;
+                let done = match member.voter {
+                    true => {
+                        if !is_planted(Bug::RemovedBlindly) {
+                            majority_answers(consensus, None, Some(member.id)).await?;
+                        }
+                        consensus.change_voters(None, Some(member.id)).await
+                    }
+                    false => consensus.set_members(BTreeMap::new(), [member.id].into()).await,
+                };
+                (member.id, done)
+            }
+            Change::Promote(id) => {
+                let member = find(id)?;
+                if member.voter || member.aim != Aim::Learn {
+                    return Err(unfit(Unfit::NotALearner, format!("{} is not a learner", member.name)));
+                }
+                if !has_nearly_all(consensus, member) {
+                    let why = format!("{} is not up to date, or does not answer", member.name);
+                    return Err(unfit(Unfit::NotCaughtUp, why));
+                }
+                majority_answers(consensus, Some(member.id), None).await?;
+                let promoted = consensus.change_voters(Some(member.id), None).await;
+                if promoted.is_ok() {
+                    self.metrics.etcd.promoted_learners.inc();
+                }
+                (member.id, promoted)
+            }
+        };
+        done.map(|()| id).map_err(failed)
+    }
+
+    /// On the leader: completes what a crash left half done, lets learners vote that have everything, and
+    /// puts the addresses of members that moved into the membership.
+    pub async fn look_after(self: Arc<Self>) {
+        let mut silent = SilentMembers::default();
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let view = self.consensus.view();
+            let leads = leads_as_voter(self.consensus.me(), &view);
+            if !leads || !view.membership_committed || self.health.is_draining() {
+                silent = SilentMembers::default();
+                continue;
+            }
+            if self.local.config.autopilot {
+                silent.look(&self.consensus, &view);
+            }
+            if let Err(why) = self.next_step().await {
+                tracing::debug!("a change of the membership is not complete yet: {why}");
+            }
+        }
+    }
+
+    async fn next_step(&self) -> Result<(), ProposeError> {
+        let Ok(_alone) = self.changing.try_lock() else { return Ok(()) };
+        let consensus = &self.consensus;
+        let view = complete_last_change(consensus).await?;
+        let wants_to_vote = |member: &&MemberView| match member.aim {
+            Aim::Learn => self.local.config.autopilot && member.has_started(),
+            Aim::Vote | Aim::Replace(_) => true,
+        };
+        let learners = view.members.iter().filter(|member| !member.voter);
+        let Some(ready) = learners.filter(wants_to_vote).find(|learner| has_nearly_all(consensus, learner))
+        else {
+            return consensus.adopt_addresses().await;
+        };
+        let replaced = match ready.aim {
+            Aim::Replace(old) => view.member(old).filter(|old| old.voter),
+            Aim::Learn | Aim::Vote => None,
+        };
+        if replaced.is_some_and(|old| old.id == consensus.me())
+            && self.hand_over.move_leader(None, consensus.timing().allow(LOOK, 3)).await.is_ok()
+        {
+            // The next leader goes on.
+            return Ok(());
+        }
+        if majority_answers(consensus, Some(ready.id), replaced.map(|old| old.id)).await.is_err() {
+            return Ok(());
+        }
+        consensus.change_voters(Some(ready.id), replaced.map(|old| old.id)).await?;
+        let place = replaced.map(|old| format!(", and replaces member {}", old.id)).unwrap_or_default();
+        consensus.narrate(&format!("{} is a voter now, as member {}{place}", ready.name, ready.id));
+        Ok(())
+    }
+}
+
+fn refused(why: Unfit, text: String) -> pb::ChangeMembersReply {
+    let refused = pb::MembersRefused { why: why.into(), text };
+    pb::ChangeMembersReply { result: Some(Outcome::Refused(refused)), membership: None }
+}
+
+/// Waits until the last change is committed, and does the second half of one that a crash has cut short.
+/// Returns how things stand then, if this node may make the next change.
+async fn complete_last_change(consensus: &Consensus) -> Result<View, ProposeError> {
+    let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
+    leading().ok_or(ProposeError::NotLeader)?;
+    let prompt = consensus.timing().prompt();
+    soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
+    if consensus.view().joint {
+        consensus.leave_joint().await?;
+        tracing::warn!("completed an interrupted change of the membership");
+        // It may have removed this node.
+        soon(Instant::now() + prompt, || !consensus.view().joint).await;
+    }
+    leading().filter(|view| !view.joint).ok_or(ProposeError::NotLeader)
+}
+
+/// A leader that has removed itself may change nothing more: openraft forbids it.
+pub fn leads_as_voter(me: MemberId, view: &View) -> bool {
+    view.engine_leads && view.leader == Some(me) && view.member(me).is_some_and(|me| me.voter)
+}
+
+/// A member that nobody has started yet; it brings its name with it.
+pub fn awaited(new: &NewMember) -> Result<Member> {
+    let address = new.url.split("://").last().unwrap_or_default();
+    let name = address.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '-', "-");
+    Ok(Member {
+        name: MemberName::parse(&name).map_err(Error::Invalid)?,
+        url: new.url.clone(),
+        incarnation: Incarnation::NONE,
+        aim: match (new.replaces, new.stays_learner) {
+            (0, true) => Aim::Learn,
+            (0, false) => Aim::Vote,
+            (old, _) => Aim::Replace(MemberId(old)),
+        },
+    })
+}
+
+/// Two URLs with the same host and port are the same node.
+fn url_is_free(members: &[MemberView], url: &str, but: Option<MemberId>) -> Result<()> {
+    let is_there = |member: &&MemberView| authority(&member.url) == authority(url) && Some(member.id) != but;
+    match members.iter().find(is_there) {
+        Some(member) => Err(unfit(Unfit::UrlTaken, format!("{} already has the URL {url}", member.name))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses another learner at the limit of `MAX_LEARNERS`.
+fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Result<()> {
+    let learners = members.iter().filter(|member| !member.voter && member.aim == Aim::Learn).count();
+    if most.is_none_or(|most| learners < most) {
+        return Ok(());
+    }
+    let why =
+        format!("the cluster has {learners} learners already: promote or remove one, or raise MAX_LEARNERS");
+    Err(unfit(Unfit::TooManyLearners, why))
+}
+
+fn answers(consensus: &Consensus, member: &MemberView) -> bool {
+    let lease = consensus.timing().lease();
+    member.id == consensus.me() || member.answered_ago.is_some_and(|ago| ago < lease)
+}
+
+/// Refuses a change after which too few voters would answer: it could not be finished. Who has answered
+/// lately may have died since, so they must do it again.
+async fn majority_answers(
+    consensus: &Consensus,
+    added: Option<MemberId>,
+    removed: Option<MemberId>,
+) -> Result<()> {
+    let asked = Instant::now();
+    let count = || {
+        let view = consensus.view();
+        let votes =
+            |member: &&MemberView| (member.voter || Some(member.id) == added) && Some(member.id) != removed;
+        let voters = view.members.iter().filter(votes);
+        let answers = |voter: &&MemberView| {
+            voter.id == consensus.me() || voter.answered_ago.is_some_and(|ago| ago < asked.elapsed())
+        };
+        (voters.clone().count(), voters.filter(answers).count())
+    };
+    let is_enough = |(all, answering): (usize, usize)| answering > all / 2;
+    if soon(asked + consensus.timing().prompt(), || is_enough(count())).await {
+        return Ok(());
+    }
+    let (all, answering) = count();
+    if all == 0 {
+        return Err(unfit(Unfit::LastVoter, "the last voter cannot be removed: all data would be lost"));
+    }
+    let why = format!("only {answering} of the {all} remaining voters would answer, which is not a majority");
+    Err(unfit(Unfit::QuorumAtRisk, why))
+}
+
+fn has_nearly_all(consensus: &Consensus, learner: &MemberView) -> bool {
+    let due = learner.due.unwrap_or_default();
+    answers(consensus, learner) && learner.matched.is_some_and(|matched| matched + NEARLY_ALL >= due)
+}
+
+/// Members that don't answer this leader, since when, and whether the log has said so.
+#[derive(Default)]
+struct SilentMembers(BTreeMap<MemberId, (Instant, bool)>);
+
+impl SilentMembers {
+    /// Those that `silent` has had for long enough, each once.
+    fn newly_lost(&mut self, silent: &BTreeSet<MemberId>) -> Vec<MemberId> {
+        self.0.retain(|id, _| silent.contains(id));
+        let mut lost = Vec::new();
+        for id in silent {
+            let (since, is_told) = self.0.entry(*id).or_insert((Instant::now(), false));
+            if since.elapsed() >= LOST_AFTER && !std::mem::replace(is_told, true) {
+                lost.push(*id);
+            }
+        }
+        lost
+    }
+
+    /// Says once of each member that seems lost what an operator can do. Nobody is removed without one.
+    fn look(&mut self, consensus: &Consensus, view: &View) {
+        let silent = view.members.iter().filter(|member| member.has_started() && !answers(consensus, member));
+        let silent: BTreeSet<MemberId> = silent.map(|member| member.id).collect();
+        for id in self.newly_lost(&silent) {
+            let Some(MemberView { name, .. }) = view.member(id) else { continue };
+            tracing::warn!(
+                "{name} has not answered for {} minutes. If it is lost permanently, run `bellwether member replace {name} URL` or `bellwether member remove {name}`",
+                LOST_AFTER.as_secs() / 60
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_and_port_belong_to_one_member() {
+        let members = [MemberView { url: "http://a:1".to_owned(), ..MemberView::default() }];
+        for taken in ["http://a:1", "http://a:1/", "https://a:1"] {
+            let refused = url_is_free(&members, taken, None);
+            assert!(matches!(refused, Err(Error::Unfit(Unfit::UrlTaken, _))), "{taken}: {refused:?}");
+            assert_eq!(url_is_free(&members, taken, Some(members[0].id)), Ok(()), "it stays where it is");
+        }
+        assert_eq!(url_is_free(&members, "http://a:2", None), Ok(()));
+    }
+
+    #[test]
+    fn only_learners_count_towards_their_limit() {
+        let member = |voter, aim| MemberView { voter, aim, ..MemberView::default() };
+        let members = [member(true, Aim::Learn), member(false, Aim::Vote), member(false, Aim::Learn)];
+        for (most, allowed) in [(None, true), (Some(2), true), (Some(1), false), (Some(0), false)] {
+            assert_eq!(may_have_another_learner(&members, most).is_ok(), allowed, "{most:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_taken_for_lost_once_and_only_after_a_long_silence() {
+        let (mut members, silent) = (SilentMembers::default(), BTreeSet::from([MemberId(2)]));
+        assert_eq!(members.newly_lost(&silent), []);
+        tokio::time::advance(LOST_AFTER / 2).await;
+        assert_eq!(members.newly_lost(&BTreeSet::new()), [], "it is back");
+        assert_eq!(members.newly_lost(&silent), []);
+        tokio::time::advance(LOST_AFTER - Duration::from_secs(1)).await;
+        assert_eq!(members.newly_lost(&silent), []);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(members.newly_lost(&silent), [MemberId(2)]);
+        assert_eq!(members.newly_lost(&silent), [], "that was told");
+    }
+}

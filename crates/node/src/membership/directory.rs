@@ -1,0 +1,314 @@
+//! Decides whether a node may use a data directory, before anything in it is written.
+//!
+//! A directory has three parts that must belong together: the identity, the log and the table. An incomplete
+//! copy, a volume that is not mounted or a file from an old backup breaks that, and the rest may be the last copy
+//! of the data. So [`Directory::inspect`] only reads, and finds one [`State`]. [`Directory::refusal`] is the table
+//! of what happens in each state.
+//!
+//! The parts vouch for each other. The identity is written first and records how far the table has come. The table
+//! never has an entry before the log has it, and the log purges only what the table has:
+//!
+//! ```text
+//! purged in the log <= last in the table <= last in the log
+//! recorded in the identity <= last in the table
+//! ```
+//!
+//! For example, if the log ends at entry 80 and the table at entry 90, the log is an older copy, and the node
+//! would forget votes and acknowledged entries.
+//!
+//! A node deletes a log and a table in two cases only: it has read that they hold no data, or the file `restoring`
+//! says that a restore or a takeover was still writing them.
+
+use std::io;
+
+use crate::data_dir;
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::error::MOVE_ASIDE;
+use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
+use bellwether_raft::types::decode_membership_bytes;
+use bellwether_store::{FoundTable, Users};
+use bellwether_wal::FoundLog;
+
+use super::identity::{Identity, Membership};
+use super::invalid;
+
+/// An empty file. While it exists, the log and the table are an unfinished copy of data that is elsewhere.
+const UNFINISHED: &str = "restoring";
+
+/// The advice if no other node can have the data.
+const SALVAGE: &str = "This node is the only voter of its cluster, so keep DATA_DIR as it is. Put the right files \
+    back, or make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
+
+#[derive(Debug)]
+pub enum State {
+    /// No node has been here.
+    Empty,
+    /// A node has started here, but has no cluster yet. The log has the founding entry at most.
+    WithoutCluster,
+    /// The complete data of a member.
+    Member,
+    UnfinishedTakeover,
+    UnfinishedRestore,
+    /// The directory is one level above the data of a node, or of etcd. The text says which, and what to do.
+    Above(&'static str),
+    /// The directory belongs to the node with this name.
+    OtherNode(MemberName),
+    Removed(ClusterId, MemberId),
+    /// These files are there without an identity.
+    IdentityMissing(Vec<String>),
+    /// The identity names no cluster, but the log or the table has data.
+    IdentityOutdated,
+    LogMissing,
+    /// The log ends before the table.
+    LogOutdated {
+        log: LogIndex,
+        table: LogIndex,
+    },
+    TableMissing,
+    /// The table ends before an entry that it once had.
+    TableOutdated {
+        table: LogIndex,
+        reached: LogIndex,
+    },
+    /// A file has wrong contents.
+    Damaged(io::Error),
+    /// A file cannot be read now, or a newer version has written it.
+    Unreadable(io::Error),
+}
+
+/// The contents of a directory. The files are as they were.
+pub struct Directory {
+    pub state: State,
+    /// A new one, which is not on disk yet, if the directory has none.
+    pub identity: Identity,
+    pub log: FoundLog,
+    pub table: Option<FoundTable>,
+}
+
+impl Directory {
+    /// Reads the whole directory for the node with this name.
+    pub fn inspect(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> Self {
+        let mut found = Self {
+            state: State::Empty,
+            identity: Identity::new(name),
+            log: FoundLog::default(),
+            table: None,
+        };
+        found.state = found.classify(disk, workers).unwrap_or_else(|error| match error.kind() {
+            io::ErrorKind::InvalidData => State::Damaged(error),
+            _ => State::Unreadable(error),
+        });
+        found
+    }
+
+    fn classify(&mut self, disk: &dyn Disk, workers: &Workers) -> io::Result<State> {
+        match Identity::read(disk)? {
+            None => return without_identity(disk),
+            Some(identity) if identity.name != self.identity.name => {
+                return Ok(State::OtherNode(identity.name));
+            }
+            Some(identity) => self.identity = identity,
+        }
+        match self.identity.membership {
+            Membership::Removed { cluster, member } => return Ok(State::Removed(cluster, member)),
+            Membership::None if is_unfinished(disk)? => {
+                let is_takeover = self.identity.etcd.is_some();
+                return Ok(if is_takeover { State::UnfinishedTakeover } else { State::UnfinishedRestore });
+            }
+            _ => {}
+        }
+
+        // Either reads all that it has, and neither needs the other for it.
+        let (log, table) =
+            workers.both("log-open", || FoundLog::read(disk), || FoundTable::read(disk, workers))?;
+        self.table = table?;
+        self.log = log?;
+        data_dir::load_peers(disk)?;
+        data_dir::load_addresses(disk)?;
+
+        Ok(match self.identity.begun() {
+            Some(_) => self.compare_parts(),
+            None if self.has_data() => State::IdentityOutdated,
+            None => State::WithoutCluster,
+        })
+    }
+
+    /// Whether the log or the table has more than the founding entry. A restored table is at that entry, too, but
+    /// has revisions or users, and its log has purged the entry.
+    fn has_data(&self) -> bool {
+        let in_table = |FoundTable { applied, revision, .. }: &FoundTable| {
+            index(applied.last) > 0 || *revision > 1 || applied.users.revision() > Users::default().revision()
+        };
+        index(self.log.last_id()) > 0
+            || self.log.last_purged().is_some()
+            || self.table.as_ref().is_some_and(in_table)
+    }
+
+    fn compare_parts(&self) -> State {
+        if self.log.is_blank() {
+            return State::LogMissing;
+        }
+        let Some(found) = &self.table else { return State::TableMissing };
+        let (last, applied, purged) = (self.log.last_id(), found.applied.last, self.log.last_purged());
+
+        let (table, reached) =
+            (index(applied), index(purged).max(self.identity.table_index.unwrap_or_default()));
+        if table < reached || (applied.is_none() && purged.is_some()) {
+            return State::TableOutdated { table, reached };
+        }
+        // A snapshot from the leader reaches the table before the log, and older versions do not record that.
+        let may_be_received =
+            found.is_received || (self.identity.table_index.is_none() && !self.votes_alone());
+        if (last < applied || index(last) < table) && !may_be_received {
+            return State::LogOutdated { log: index(last), table };
+        }
+        State::Member
+    }
+
+    /// Whether this node is known to be the only voter of its cluster.
+    fn votes_alone(&self) -> bool {
+        let membership =
+            self.table.as_ref().map(|table| &table.applied.membership).filter(|it| it.at.is_some());
+        let membership = membership.and_then(|membership| decode_membership_bytes(&membership.bytes).ok());
+        let me = self.identity.begun().map(|(_, member)| member.0);
+        membership.is_some_and(|membership| membership.voter_ids().eq(me))
+    }
+
+    /// Why no node may start on this directory, and what to do. `None` if a node may start.
+    pub fn refusal(&self) -> Option<String> {
+        let name = &self.identity.name;
+        let cause = match &self.state {
+            State::Empty | State::WithoutCluster | State::Member | State::UnfinishedTakeover => return None,
+
+            State::UnfinishedRestore => {
+                return Some("a restore into this data directory was interrupted: run `bellwether snapshot restore` or `bellwether recover` again, or choose another DATA_DIR to start without the backup".to_owned());
+            }
+            State::Above(what) => return Some((*what).to_owned()),
+            State::OtherNode(owner) => {
+                return Some(format!(
+                    "this data directory belongs to {owner}, this node is called {name}: set NODE_ID={owner} or choose another DATA_DIR"
+                ));
+            }
+            State::Removed(cluster, member) => return Some(removed(name, *cluster, *member)),
+            State::Unreadable(error) => return Some(error.to_string()),
+
+            State::IdentityMissing(files) => format!(
+                "DATA_DIR/identity is missing, but the directory has the data of a node ({}). Put that file back if you have it",
+                files.join(", ")
+            ),
+            State::IdentityOutdated => {
+                "DATA_DIR/identity is older than the data beside it: it names no cluster".to_owned()
+            }
+            State::LogMissing => "this data directory belongs to a cluster, but its log is missing (DATA_DIR/log), and with it the votes and the last writes of this node".to_owned(),
+            State::LogOutdated { log, table } => format!(
+                "the end of DATA_DIR/log is missing: the log ends at entry {log}, but state.redb has reached entry {table}"
+            ),
+            State::TableMissing => {
+                "this data directory belongs to a cluster, but DATA_DIR/state.redb, which has its keys, is missing".to_owned()
+            }
+            State::TableOutdated { table, reached } => format!(
+                "DATA_DIR/state.redb is an older copy: it ends at entry {table}, but had reached entry {reached}"
+            ),
+            State::Damaged(error) => error.to_string(),
+        };
+        let advice = if self.votes_alone() { SALVAGE } else { MOVE_ASIDE };
+        Some(format!("{cause}. Nothing was changed. {advice}"))
+    }
+
+    /// Fails unless a node may start on this directory.
+    pub fn usable(self) -> io::Result<Self> {
+        self.refusal().map_or(Ok(self), |why| Err(invalid(why)))
+    }
+
+    /// Removes the unfinished work of earlier runs from a usable directory.
+    pub fn tidy(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        if matches!(self.state, State::WithoutCluster | State::UnfinishedTakeover) {
+            (self.log, self.table) = (FoundLog::default(), None);
+            data_dir::forget_log_and_store(disk)?;
+        }
+        if is_unfinished(disk)? { unmark(disk) } else { Ok(()) }
+    }
+
+    /// Prepares a directory without data for the table and the log of a new cluster. Until [`Filling::finish`],
+    /// they count as unfinished.
+    pub fn fill(self, disk: &dyn Disk) -> io::Result<Filling> {
+        let has_no_data = matches!(
+            self.state,
+            State::Empty | State::WithoutCluster | State::UnfinishedRestore | State::UnfinishedTakeover
+        );
+        if !has_no_data || self.identity.membership != Membership::None {
+            let why = match &self.state {
+                State::Above(what) => (*what).to_owned(),
+                State::Unreadable(error) => error.to_string(),
+                State::OtherNode(owner) => format!("it belongs to {owner}: choose another --data-dir"),
+                State::Member | State::WithoutCluster => {
+                    "the directory already belongs to a cluster: choose another --data-dir".to_owned()
+                }
+                _ => "the directory already contains data: choose another --data-dir".to_owned(),
+            };
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+        }
+
+        let mut identity = self.identity;
+        identity.count_start(disk)?;
+        disk.open(UNFINISHED, true)?.sync()?;
+        disk.sync_dir("")?;
+        data_dir::forget_log_and_store(disk)?;
+        Ok(Filling { identity })
+    }
+}
+
+/// A directory that gets its first table and log from a backup, or from etcd.
+pub struct Filling {
+    pub identity: Identity,
+}
+
+impl Filling {
+    /// Makes the directory that of a member. The table and the log must be durable.
+    pub fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
+        self.identity.membership = membership;
+        self.identity.save(disk)?;
+        unmark(disk)
+    }
+}
+
+/// The message for a node that is no longer a member.
+pub fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> String {
+    format!(
+        "{name} was removed from cluster {cluster}, where it was member {member}, and cannot return as the same member. To add it as a new member, start it with another DATA_DIR and --join"
+    )
+}
+
+fn without_identity(disk: &dyn Disk) -> io::Result<State> {
+    let mut remains = data_dir::remains(disk)?;
+    remains.extend(is_unfinished(disk)?.then(|| UNFINISHED.to_owned()));
+    // These names may be anything else of the user's, such as plain files.
+    let has_files = |dir: &str| disk.list(dir).is_ok_and(|files| !files.is_empty());
+    let has_node = |dir: &str| disk.list(dir).is_ok_and(|files| files.iter().any(|name| name == "identity"));
+    Ok(if !remains.is_empty() {
+        State::IdentityMissing(remains)
+    } else if has_files("member/wal") || has_files("member/snap") || has_node("bellwether") {
+        State::Above(
+            "this is a data directory of etcd, whose data a new cluster would hide: use its subdirectory `bellwether` as DATA_DIR, or run `bellwether etcd`",
+        )
+    } else if has_node("node-1") && disk.list("")?.iter().any(|name| name == "cluster.json") {
+        State::Above(
+            "this directory has the cluster of `bellwether up`: start it with `bellwether up --data-dir`, or choose another DATA_DIR",
+        )
+    } else {
+        State::Empty
+    })
+}
+
+fn index(id: Option<LogId>) -> LogIndex {
+    id.map_or(0, |id| id.index)
+}
+
+fn is_unfinished(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(disk.list("")?.iter().any(|name| name == UNFINISHED))
+}
+
+fn unmark(disk: &dyn Disk) -> io::Result<()> {
+    disk.remove(UNFINISHED)?;
+    disk.sync_dir("")
+}

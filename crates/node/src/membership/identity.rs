@@ -1,0 +1,278 @@
+//! Who this node is: the name, incarnation, run and cluster that its directory records.
+//! Every change is on disk before anybody acts on it.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use crate::data_dir;
+use bellwether_base::env::Disk;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::random::rng;
+use bellwether_base::proto::data as pb;
+use bellwether_base::proto::log::EtcdData;
+use bellwether_base::proto::peer::Run;
+use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_raft::types::encode_member;
+
+use super::bootstrap::founding::{Founder, FoundingSet, member_id};
+use super::invalid;
+use crate::health::Alarm;
+
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub name: MemberName,
+    pub incarnation: Incarnation,
+    /// This run of the directory.
+    pub run: Run,
+    pub membership: Membership,
+    /// Founding sets given up for good.
+    pub refused: BTreeSet<ClusterId>,
+    /// Why this node must not serve.
+    pub alarm: Option<Alarm>,
+    /// The data of an etcd that this node takes over, or has taken over.
+    pub etcd: Option<EtcdData>,
+    /// The table on disk has reached this entry. `None` if an older version has run here last.
+    pub table_index: Option<LogIndex>,
+    /// The newest log format of the version with which this node came to its cluster. 0 if it is not known.
+    pub first_format: u32,
+}
+
+/// How far this directory has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Membership {
+    None,
+    /// A founding set is written down; its cluster has not begun here.
+    Agreed(FoundingSet),
+    /// The log of that cluster is in this directory.
+    Begun {
+        cluster: ClusterId,
+        member: MemberId,
+        origin: Origin,
+    },
+    /// An operator took it out of that cluster, for good.
+    Removed {
+        cluster: ClusterId,
+        member: MemberId,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Founder(FoundingSet),
+    /// Came later, and was filled by the leader.
+    Joined,
+}
+
+impl Identity {
+    /// The identity of a directory that has none yet.
+    pub fn new(name: &MemberName) -> Self {
+        Self {
+            name: name.clone(),
+            run: Run { starts: 0, nonce: rand::Rng::next_u64(&mut rng()) },
+            incarnation: new_incarnation(name),
+            membership: Membership::None,
+            refused: BTreeSet::new(),
+            alarm: None,
+            etcd: None,
+            table_index: Some(0),
+            first_format: 0,
+        }
+    }
+
+    /// Returns `None` if the directory has no identity.
+    pub fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+        data_dir::load_identity(disk)?.map(Self::decode).transpose()
+    }
+
+    /// Counts this start. On disk when it returns.
+    pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        self.run.starts += 1;
+        self.save(disk)
+    }
+
+    fn decode(stored: pb::Identity) -> io::Result<Self> {
+        let nonce = rand::Rng::next_u64(&mut rng());
+        let name = MemberName::parse(&stored.name).map_err(invalid)?;
+        let incarnation = Incarnation::from_slice(&stored.incarnation)
+            .ok_or_else(|| invalid("identity: bad incarnation"))?;
+        Ok(Self {
+            name,
+            incarnation,
+            run: Run { starts: stored.starts, nonce },
+            membership: stored.cluster.map_or(Ok(Membership::None), decode_membership)?,
+            refused: stored.refused_clusters.into_iter().map(ClusterId).collect(),
+            alarm: stored.alarm.map(Alarm::decode),
+            etcd: stored.etcd,
+            table_index: stored.table_index,
+            first_format: stored.first_format,
+        })
+    }
+
+    pub fn save(&self, disk: &dyn Disk) -> io::Result<()> {
+        let message = pb::Identity {
+            format: data_dir::FORMAT,
+            name: self.name.to_string(),
+            incarnation: self.incarnation.to_bytes(),
+            starts: self.run.starts,
+            cluster: encode_membership(&self.membership, self),
+            refused_clusters: self.refused.iter().map(|cluster| cluster.0).collect(),
+            alarm: self.alarm.as_ref().map(Alarm::encode),
+            etcd: self.etcd.clone(),
+            table_index: self.table_index,
+            first_format: self.first_format,
+        };
+        data_dir::store_identity(disk, &message)
+    }
+
+    /// Gives a founding set up for good.
+    pub fn refuse(&mut self, cluster: ClusterId) {
+        self.refused.insert(cluster);
+    }
+
+    pub fn founders(&self) -> Option<&FoundingSet> {
+        match &self.membership {
+            Membership::Agreed(set) | Membership::Begun { origin: Origin::Founder(set), .. } => Some(set),
+            _ => None,
+        }
+    }
+
+    /// The log format with which this node has founded its cluster, or 0.
+    pub fn founding_format(&self) -> u32 {
+        if self.founders().is_some() { self.first_format } else { 0 }
+    }
+
+    pub fn begun(&self) -> Option<(ClusterId, MemberId)> {
+        match self.membership {
+            Membership::Begun { cluster, member, .. } => Some((cluster, member)),
+            _ => None,
+        }
+    }
+}
+
+fn new_incarnation(name: &MemberName) -> Incarnation {
+    let mut bytes = [0; 16];
+    match is_planted(Bug::WipedComesBackAsItself) {
+        true => bytes.iter_mut().zip(name.as_str().bytes()).for_each(|(to, from)| *to = from),
+        false => rand::Rng::fill_bytes(&mut rng(), &mut bytes),
+    }
+    Incarnation(uuid::Builder::from_random_bytes(bytes).into_uuid())
+}
+
+fn decode_membership(stored: pb::Cluster) -> io::Result<Membership> {
+    let (cluster, member) = (ClusterId(stored.id), MemberId(stored.member));
+    if stored.removed {
+        return Ok(Membership::Removed { cluster, member });
+    }
+    let founders = stored.founders.iter().map(Founder::decode).collect::<io::Result<_>>()?;
+    let set = FoundingSet::new(founders);
+    if !stored.begun {
+        return Ok(Membership::Agreed(set));
+    }
+    let origin = if stored.joined { Origin::Joined } else { Origin::Founder(set) };
+    Ok(Membership::Begun { cluster, member, origin })
+}
+
+fn encode_membership(membership: &Membership, identity: &Identity) -> Option<pb::Cluster> {
+    let founders =
+        |set: &FoundingSet| set.members().iter().map(|(id, member)| encode_member(id.0, member)).collect();
+    match membership {
+        Membership::None => None,
+        Membership::Agreed(set) => Some(pb::Cluster {
+            id: set.cluster().0,
+            member: member_id(set.cluster(), &identity.name, identity.incarnation).0,
+            founders: founders(set),
+            ..pb::Cluster::default()
+        }),
+        Membership::Removed { cluster, member } => {
+            Some(pb::Cluster { id: cluster.0, member: member.0, removed: true, ..pb::Cluster::default() })
+        }
+        Membership::Begun { cluster, member, origin } => Some(pb::Cluster {
+            id: cluster.0,
+            member: member.0,
+            founders: match origin {
+                Origin::Founder(set) => founders(set),
+                Origin::Joined => Vec::new(),
+            },
+            begun: true,
+            joined: *origin == Origin::Joined,
+            removed: false,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+
+    use super::*;
+    use bellwether_base::env::fake_disk::FakeDisk;
+
+    fn name() -> MemberName {
+        MemberName::parse("node-1").expect("a name")
+    }
+
+    fn start(disk: &FakeDisk) -> io::Result<Identity> {
+        let mut identity = Identity::read(disk)?.unwrap_or_else(|| Identity::new(&name()));
+        identity.count_start(disk).map(|()| identity)
+    }
+
+    /// A node's life as far as its identity goes: each step is on disk before the next.
+    fn life(disk: &FakeDisk, reached: &mut Vec<Identity>) -> io::Result<()> {
+        let mut identity = start(disk)?;
+        reached.push(identity.clone());
+        let founder = Founder {
+            name: name(),
+            incarnation: identity.incarnation,
+            url: "http://127.0.0.1:4000".to_owned(),
+        };
+        let set = FoundingSet::new(vec![founder]);
+        let cluster = set.cluster();
+        let member = member_id(cluster, &name(), identity.incarnation);
+        let begun = Membership::Begun { cluster, member, origin: Origin::Founder(set.clone()) };
+        let joined = Membership::Begun { cluster, member, origin: Origin::Joined };
+        for membership in [Membership::Agreed(set), begun, Membership::None, joined] {
+            if membership == Membership::None {
+                identity.refuse(cluster);
+            }
+            identity.membership = membership;
+            identity.save(disk)?;
+            reached.push(identity.clone());
+        }
+        Ok(())
+    }
+
+    fn same(one: &Identity, other: &Identity) -> bool {
+        (one.incarnation, &one.membership, &one.refused)
+            == (other.incarnation, &other.membership, &other.refused)
+    }
+
+    /// Whoever saw a step of this node must find it still taken; and no run of it may be
+    /// counted twice, for by that number copies are told.
+    #[test]
+    fn no_step_is_taken_back_and_no_start_counted_twice_wherever_the_power_goes() {
+        let mut all = Vec::new();
+        life(&FakeDisk::new(), &mut all).expect("nothing fails");
+        for operations in 0.. {
+            let mut cut = false;
+            for seed in 0..8 {
+                let disk = FakeDisk::new();
+                let mut reached = Vec::new();
+                disk.stop_after(operations);
+                cut |= life(&disk, &mut reached).is_err();
+                disk.crash(&mut SmallRng::seed_from_u64(seed));
+                let Some(last) = reached.last() else { continue };
+                let found = start(&disk).expect("loads");
+                assert!(found.run.starts > last.run.starts, "{operations} {seed}");
+                let next = &all[reached.len().min(all.len() - 1)];
+                let may_be_next = found.incarnation == last.incarnation
+                    && std::mem::discriminant(&found.membership) == std::mem::discriminant(&next.membership);
+                assert!(same(&found, last) || may_be_next, "{operations} {seed}: {found:?} after {last:?}");
+            }
+            if !cut {
+                assert!(operations > 20, "a life takes {operations} operations");
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The members of a stopped etcd agree on the one whose data the cluster continues with.
+//!
+//! Each node tells the others where its log ends, and which member it *follows*. A node follows a member whose log
+//! is at least as new as its own, and writes that down first. The member that a majority follows, itself included,
+//! has the newest log of this majority, and founds the cluster.
+//!
+//! Only one member can ever found it. Two majorities share a node, and a node leaves the member that it follows only
+//! if that member itself follows another one by then. So it has given up, for good: the members that it follows
+//! only get newer. `choose` is the whole rule, and its test walks through every order of events.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::health::Exit;
+use crate::membership::bootstrap::decide::missing;
+use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all};
+use crate::membership::hello::Hello;
+use crate::membership::join;
+use bellwether_base::proto::log::{EtcdData, Membership};
+use bellwether_base::types::{ClusterId, Incarnation};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    Wait,
+    /// Follow this member from now on.
+    Follow(u64),
+    /// Found the cluster.
+    Found,
+}
+
+fn voters(etcd: &EtcdData) -> BTreeSet<u64> {
+    let sets = etcd.members.iter().flat_map(|members| &members.configs);
+    sets.flat_map(|set| set.voters.iter().copied()).collect()
+}
+
+/// `others` are the answers of other members in one round.
+fn choose<'a>(me: &'a EtcdData, others: impl Iterator<Item = &'a EtcdData>) -> Choice {
+    let voters = voters(me);
+    let heard = others.filter(|other| other.cluster == me.cluster).chain([me]);
+    let heard: BTreeMap<u64, &EtcdData> = heard.map(|etcd| (etcd.member, etcd)).collect();
+    let heard: Vec<&EtcdData> = heard.into_values().filter(|etcd| voters.contains(&etcd.member)).collect();
+    let majority = voters.len() / 2 + 1;
+    let followers = heard.iter().filter(|etcd| etcd.source == me.member).count();
+    if me.source == me.member && followers >= majority {
+        return Choice::Found;
+    }
+    let has_given_up =
+        |etcd: &&EtcdData| etcd.member == me.source && ![0, etcd.member].contains(&etcd.source);
+    let is_free = [0, me.member].contains(&me.source) || heard.iter().any(has_given_up);
+    let newest = heard.iter().max_by_key(|etcd| (etcd.term, etcd.index, etcd.member));
+    match newest.filter(|newest| is_free && heard.len() >= majority && newest.member != me.source) {
+        Some(newest) => Choice::Follow(newest.member),
+        None => Choice::Wait,
+    }
+}
+
+impl Bootstrap {
+    /// Takes the next step towards a cluster with etcd's data. Returns what it has to wait for, if anything.
+    pub async fn continue_etcd(&self, etcd: &EtcdData) -> Result<Option<String>, Exit> {
+        let local = &*self.local;
+        let hellos = ask_all(local, &urls(etcd, &local.config.peers)).await;
+        let me = local.identity.lock().incarnation;
+        let heard = || hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)));
+        let is_copy = |hello: &Hello| {
+            let theirs = hello.etcd.as_ref().map(|theirs| (theirs.cluster, theirs.member));
+            theirs == Some((etcd.cluster, etcd.member)) && hello.answer.incarnation != me
+        };
+        if let Some((url, _)) = heard().find(|(_, hello)| is_copy(hello)) {
+            return Err(Exit::Failed(format!(
+                "the node at {url} has the data of the same member of etcd: give each node the directory of its own member"
+            )));
+        }
+        let begun = heard().find_map(|(url, hello)| Some((url, hello.answer.begun.as_ref()?.cluster)));
+        if let Some((url, cluster)) = begun {
+            return self.join_source(etcd, &hellos, url, cluster).await;
+        }
+        match choose(etcd, heard().filter_map(|(_, hello)| hello.etcd.as_ref())) {
+            Choice::Wait => Ok(Some(waits_for(etcd, &hellos))),
+            Choice::Follow(source) => self.change(EtcdData { source, ..etcd.clone() }).map(|()| None),
+            Choice::Found => {
+                let members = etcd.members.clone().map(|members| with_addresses(members, etcd, &hellos, me));
+                self.change(EtcdData { members, founds: true, ..etcd.clone() })?;
+                Err(Exit::StartAfresh)
+            }
+        }
+    }
+
+    fn change(&self, etcd: EtcdData) -> Result<(), Exit> {
+        self.local.change_identity(|identity| identity.etcd = Some(etcd)).map_err(Exit::failed)
+    }
+
+    async fn join_source(
+        &self,
+        etcd: &EtcdData,
+        hellos: &Hellos,
+        url: &str,
+        cluster: ClusterId,
+    ) -> Result<Option<String>, Exit> {
+        if cluster.0 != etcd.cluster {
+            return Ok(Some(format!(
+                "waiting: the node at {url} belongs to cluster {cluster}, and not to the cluster of the etcd that this node takes over"
+            )));
+        }
+        let known = hellos.iter().filter_map(|(_, hello)| hello.as_ref().ok()?.etcd.as_ref());
+        if known.into_iter().any(|theirs| theirs.founds && theirs.index < etcd.committed) {
+            return Err(Exit::Failed(
+                "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give them up, move etcd's directory `member` away, and start this node with --join".to_owned(),
+            ));
+        }
+        match join::ask(&self.local, cluster, hellos).await? {
+            join::Asked::Accepted(member) => {
+                self.settle_in(cluster, member).await.map(|()| None).map_err(Exit::failed)
+            }
+            join::Asked::Wait(why) => Ok(Some(why)),
+        }
+    }
+}
+
+/// Where the other members may be: at their addresses in etcd, or at those that the settings name.
+fn urls(etcd: &EtcdData, peers: &[String]) -> Vec<String> {
+    let members = etcd.members.iter().flat_map(|members| &members.members);
+    let others = members.filter(|member| member.id != etcd.member).map(|member| member.url.clone());
+    let urls: BTreeSet<String> = others.chain(peers.iter().cloned()).collect();
+    urls.into_iter().collect()
+}
+
+fn waits_for(etcd: &EtcdData, hellos: &Hellos) -> String {
+    match etcd.source {
+        source if ![0, etcd.member].contains(&source) => format!(
+            "waiting for member {source:x} of etcd, which has the newest data. If it is lost for good, move DATA_DIR of this node aside, and start it again"
+        ),
+        _ if hellos.iter().all(|(_, hello)| hello.is_ok()) => {
+            "waiting for the other nodes to agree".to_owned()
+        }
+        _ => format!(
+            "{}. A node founds the cluster once a majority of etcd's members have started as nodes",
+            missing(&answers(hellos))
+        ),
+    }
+}
+
+/// Puts the URLs into the membership at which the nodes have found each other.
+fn with_addresses(
+    mut membership: Membership,
+    etcd: &EtcdData,
+    hellos: &Hellos,
+    me: Incarnation,
+) -> Membership {
+    let mut found = BTreeMap::new();
+    for (url, hello) in hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?))) {
+        found.extend(hello.etcd.as_ref().map(|theirs| (theirs.member, url.clone())));
+        let mine = hello.answer.knows.iter().find(|known| known.incarnation == me);
+        found.extend(mine.map(|known| (etcd.member, known.url.clone())));
+    }
+    for member in &mut membership.members {
+        member.url = found.remove(&member.id).unwrap_or_else(|| std::mem::take(&mut member.url));
+    }
+    membership
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bellwether_base::proto::log::VoterSet;
+
+    const NODES: usize = 3;
+
+    /// The members 1 to 3. Each has a newer log than the one before it.
+    #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+    struct World {
+        /// The member that each node follows, or 0. This is on disk.
+        follows: [u64; NODES],
+        founds: [bool; NODES],
+        /// The answers in this round: the member that each other node follows.
+        heard: [[Option<u64>; NODES]; NODES],
+    }
+
+    fn etcd(node: usize, source: u64) -> EtcdData {
+        let member = node as u64 + 1;
+        let members =
+            Membership { configs: vec![VoterSet { voters: vec![1, 2, 3] }], ..Membership::default() };
+        EtcdData { cluster: 9, member, index: member, members: Some(members), source, ..EtcdData::default() }
+    }
+
+    /// `node` acts on its answers, and begins a new round.
+    fn act(world: &World, node: usize) -> World {
+        let others = (0..NODES).filter_map(|other| Some(etcd(other, world.heard[node][other]?)));
+        let others: Vec<EtcdData> = others.collect();
+        let mut next = world.clone();
+        next.heard[node] = Default::default();
+        match choose(&etcd(node, world.follows[node]), others.iter()) {
+            Choice::Wait => {}
+            Choice::Follow(source) => {
+                assert!(source > node as u64, "member {source} lacks entries of node {node}");
+                next.follows[node] = source;
+            }
+            Choice::Found => next.founds[node] = true,
+        }
+        next
+    }
+
+    fn ask(world: &World, node: usize, other: usize) -> World {
+        let mut next = world.clone();
+        next.heard[node][other] = Some(world.follows[other]);
+        next
+    }
+
+    /// Everything that can happen next. A crash forgets the answers, and so does an action.
+    fn successors(world: &World) -> Vec<World> {
+        let running = (0..NODES).filter(|node| !world.founds[*node]);
+        let next = running.flat_map(|node| {
+            let others = (0..NODES).filter(move |other| *other != node && !world.founds[*other]);
+            others.map(move |other| ask(world, node, other)).chain([act(world, node)])
+        });
+        next.collect()
+    }
+
+    /// Whether a member founds the cluster, if all that have not yet done so go on without a crash.
+    fn ends_well(mut world: World) -> bool {
+        for _ in 0..4 {
+            for node in 0..NODES {
+                for other in (0..NODES).filter(|other| *other != node) {
+                    world = ask(&world, node, other);
+                }
+                world = act(&world, node);
+                if world.founds.contains(&true) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    #[test]
+    fn one_member_founds_the_cluster_in_any_order_of_events() {
+        let mut seen = BTreeSet::from([World::default()]);
+        let mut frontier: Vec<World> = seen.iter().cloned().collect();
+        let mut founders = BTreeSet::new();
+        while let Some(world) = frontier.pop() {
+            let founding: Vec<usize> = (0..NODES).filter(|node| world.founds[*node]).collect();
+            assert!(founding.len() <= 1, "two clusters, while the nodes follow {:?}", world.follows);
+            founders.extend(founding.iter().copied());
+            assert!(!founding.is_empty() || ends_well(world.clone()), "stuck at {:?}", world.follows);
+            frontier.extend(successors(&world).into_iter().filter(|next| seen.insert(next.clone())));
+        }
+        assert_eq!(founders, [1, 2].into(), "the oldest log has no majority");
+    }
+
+    #[test]
+    fn a_member_alone_and_learners_wait() {
+        assert_eq!(choose(&etcd(2, 0), [].into_iter()), Choice::Wait);
+        assert_eq!(
+            choose(&etcd(2, 3), [&etcd(2, 3), &etcd(2, 3)].into_iter()),
+            Choice::Wait,
+            "one node, not three"
+        );
+        let learner = EtcdData { member: 4, index: 9, ..etcd(0, 0) };
+        assert_eq!(choose(&etcd(0, 0), [&learner].into_iter()), Choice::Wait);
+        assert_eq!(choose(&etcd(0, 0), [&learner, &etcd(1, 0)].into_iter()), Choice::Follow(2));
+    }
+}

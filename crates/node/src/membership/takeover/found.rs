@@ -1,0 +1,77 @@
+//! Founds the cluster with the data of one member of etcd.
+//!
+//! The node begins as the only voter. The other members are in the membership with the ids that they had, like
+//! members that an operator has added: each votes once it has joined, and has received everything.
+//!
+//! A crash at any point leaves a directory without a cluster, and the next start begins again.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::membership::directory::Directory;
+use crate::membership::identity::{Identity, Membership, Origin};
+use crate::membership::invalid;
+use bellwether_base::env::World;
+use bellwether_base::proto::log::{EtcdData, VoterSet};
+use bellwether_base::types::{ClusterId, LogId, MemberId};
+use bellwether_raft::types::{Aim, Member, encode_member};
+use bellwether_store::Restored;
+use bellwether_wal::{Entry, EntryKind, Log};
+
+use super::commands;
+use super::stopped::StoppedEtcd;
+
+/// The membership is the first entry, as in every cluster.
+const FIRST: LogId = LogId { term: 0, index: 0 };
+
+pub async fn found(
+    config: &Config,
+    world: &World,
+    directory: Directory,
+    etcd: StoppedEtcd,
+) -> io::Result<()> {
+    let (began, disk) = (Instant::now(), &world.disk);
+    let data = directory.identity.etcd.clone().ok_or_else(|| invalid("there is no etcd to take over"))?;
+    let membership = membership(config, &directory.identity, &data);
+    let entries = commands::entries(&etcd, world.clock.now_ms())?;
+    let (later, backup) = (entries.len(), etcd.backup()?);
+    let filling = directory.fill(disk.as_ref())?;
+    let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
+    let restore = move || backup.restore(&to, &workers, bytes, 0);
+    let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
+    let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::default())?;
+    let first = Entry { id: FIRST, kind: EntryKind::Membership, payload: membership };
+    for entry in std::iter::once(first).chain(entries) {
+        log.append(vec![entry], Box::new(drop))?;
+    }
+    // The table has this entry. Without it, a member that joins receives the table.
+    log.purge(FIRST).await?;
+    log.flush().await?;
+    let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
+    filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Joined })?;
+    tracing::info!(
+        "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
+        began.elapsed().as_secs_f64()
+    );
+    Ok(())
+}
+
+/// The first membership: this node votes alone.
+fn membership(config: &Config, identity: &Identity, data: &EtcdData) -> Bytes {
+    let mut membership = data.members.clone().unwrap_or_default();
+    let is_alone = membership.members.len() == 1;
+    for member in membership.members.iter_mut().filter(|member| member.id == data.member) {
+        // Without other members, nobody has used the URL that etcd knows.
+        let known = if is_alone { config.own_url() } else { member.url.clone() };
+        let url = config.advertise_url.clone().unwrap_or(known);
+        let (name, incarnation) = (identity.name.clone(), identity.incarnation);
+        *member = encode_member(member.id, &Member { name, url, incarnation, aim: Aim::Learn });
+    }
+    membership.configs = vec![VoterSet { voters: vec![data.member] }];
+    membership.encode_to_vec().into()
+}

@@ -1,0 +1,379 @@
+//! The service that other members call. It checks the header of every message, and passes the message on to
+//! the service that answers it. So it knows all services that need a cluster ([`Running`]).
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::hand_over::HandOver;
+use crate::health::Health;
+use crate::membership::addresses::SenderPlace;
+use crate::membership::changes::Members;
+use crate::membership::hello::LocalNode;
+use crate::membership::join;
+use crate::membership::register::Registration;
+use crate::membership::runs::LastRun;
+use crate::reads::{ClusterReads, ReadIndex};
+use crate::upkeep::state_check::StateComparer;
+use crate::writes::Writes;
+use bellwether_base::env::net::Remote;
+use bellwether_base::env::tls::Certificate;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::proto::peer::peer_server::{Peer, PeerServer};
+use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName};
+use bellwether_raft::Consensus;
+use bellwether_raft::network::ask::{Answer, MAX_QUESTIONS, Question};
+use bellwether_raft::network::connection::authority;
+use bellwether_raft::network::faults::{LINK_IS_CUT, Link, through};
+use bellwether_raft::network::pool::{Lane, PeerRefusal};
+use bellwether_raft::network::{MAX_MESSAGE_BYTES, RefusalKind, refusal};
+use bellwether_raft::types::vote_from_pb;
+use bellwether_raft::view::MemberView;
+
+/// For the first message of a stream: who opens one has something to say.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reply to all messages of members until the node has read its data.
+pub fn still_opening() -> Status {
+    refusal(RefusalKind::NotReady, "this node still reads its data")
+}
+
+/// The services that need a cluster.
+pub struct Running {
+    pub consensus: Consensus,
+    pub writes: Arc<Writes>,
+    pub reads: Arc<ClusterReads>,
+    pub hand_over: Arc<HandOver>,
+    pub members: Arc<Members>,
+    pub registration: Arc<Registration>,
+    pub comparer: Arc<StateComparer>,
+}
+
+pub struct PeerService {
+    pub local: Arc<LocalNode>,
+    /// Empty until this node is a member of a cluster.
+    pub running: Arc<OnceLock<Arc<Running>>>,
+}
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// A message that was let in.
+struct Admitted {
+    running: Arc<Running>,
+    from: MemberId,
+    /// What spoils messages between here and the sender, if anything can.
+    link: Option<Arc<Link>>,
+}
+
+impl Admitted {
+    /// Answers one message, both subject to the link.
+    async fn answer<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
+        let Some(link) = &self.link else { return answering.await.map(Response::new) };
+        link.receive.carry(Lane::Control).await;
+        let answer = answering.await;
+        link.send.carry(Lane::Control).await;
+        answer.map(Response::new)
+    }
+
+    /// Answers a transfer, which fails when the link is cut: one that just stood still would be
+    /// waited for, and nothing else sent, long after the link is whole again.
+    async fn answer_transfer<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
+        let Some(link) = &self.link else { return answering.await.map(Response::new) };
+        let answer = link.carry_transfer(answering).await;
+        answer.ok_or_else(|| Status::unavailable(LINK_IS_CUT))?.map(Response::new)
+    }
+}
+
+/// The other end of the connection that a request came on.
+struct Sender {
+    certificate: Option<Arc<Certificate>>,
+    ip: Option<IpAddr>,
+}
+
+impl Sender {
+    fn of<T>(request: &Request<T>) -> Self {
+        let remote = request.extensions().get::<Arc<Remote>>();
+        Self {
+            certificate: remote.and_then(|remote| remote.certificate.clone()),
+            ip: remote.map(|remote| remote.address.ip()),
+        }
+    }
+
+    /// Checks the certificate of a member. An operator adds a member by its URL. Until the member starts, its
+    /// name is made from this URL, and a node that was down at that time still has this name.
+    fn may_speak_as(&self, member: &MemberView, members: &[MemberView]) -> Result<(), Status> {
+        if member.has_started() { self.may_speak_for(&member.name, &member.url, members) } else { Ok(()) }
+    }
+
+    /// A member's certificate is for that member alone: for its name, or for its host, if it names no other
+    /// member. Certificates for etcd often have only the host, and members on one host may share them.
+    fn may_speak_for(&self, name: &MemberName, url: &str, members: &[MemberView]) -> Result<(), Status> {
+        let Some(certificate) = &self.certificate else { return Ok(()) };
+        let names_another = || members.iter().any(|member| certificate.names(member.name.as_str()));
+        if certificate.names(name.as_str()) || (certificate.is_for_host(host_of(url)) && !names_another()) {
+            return Ok(());
+        }
+        let why = format!(
+            "the certificate of {name} must name it: {name} as its common name, or among its DNS names, or the host of its URL, {url}, if it names no other member"
+        );
+        Err(refusal(RefusalKind::WrongAddress, why))
+    }
+}
+
+fn host_of(url: &str) -> &str {
+    let authority = authority(url);
+    authority.rsplit_once(':').map_or(authority, |(host, _)| host)
+}
+
+impl PeerService {
+    /// The gRPC service with the limits of our messages.
+    pub fn server(self) -> PeerServer<Self> {
+        PeerServer::new(self)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// Lets a message in, once its sender has written down that this node has started.
+    async fn admit(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
+        let url = header.map(|header| header.url.clone()).unwrap_or_default();
+        let admitted = self.identify(sender, header).await?;
+        let place = SenderPlace { url, ip: sender.ip };
+        let (registration, from) = (admitted.running.registration.clone(), admitted.from);
+        // Over a long way this may outlast the sender's patience. It goes on, for the sender's next attempt.
+        let registering =
+            tokio::spawn(async move { registration.register_before_answering(from, &place).await });
+        registering.await.map_err(|error| Status::unavailable(error.to_string()))??;
+        Ok(admitted)
+    }
+
+    /// Checks that a message comes from a member of this cluster, is meant for this member,
+    /// and belongs to a run that is no copy.
+    async fn identify(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
+        let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
+        let running = self.running.get();
+        let running = running
+            .ok_or_else(|| refusal(RefusalKind::NotReady, "this node is not a member of a cluster yet"))?;
+        let (name, consensus) = (&self.local.config.name, &running.consensus);
+        let (own_cluster, me) = (consensus.options().cluster, consensus.me());
+        let (cluster, to) = (ClusterId(header.cluster), MemberId(header.to));
+        if cluster != own_cluster {
+            let why = format!(
+                "{name} belongs to cluster {own_cluster}, the sender to cluster {cluster}: check PEERS on both"
+            );
+            return Err(refusal(RefusalKind::WrongAddress, why));
+        }
+        if to != me {
+            let why = format!(
+                "the message is meant for member {to}; {name} is member {me} now: its directory was replaced, or PEERS is wrong"
+            );
+            return Err(refusal(RefusalKind::WrongAddress, why));
+        }
+        let from = MemberId(header.from);
+        let view = consensus.view();
+        if let Some(member) = view.member(from) {
+            sender.may_speak_as(member, &view.members)?;
+        }
+        running.registration.check_run(from, LastRun::of_sender(header)).await?;
+        let link = consensus.peer(from).and_then(|peer| peer.link().cloned());
+        Ok(Admitted { running: running.clone(), from, link })
+    }
+}
+
+async fn first_message<T>(messages: &mut Streaming<T>) -> Result<Option<T>, Status> {
+    let first = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, messages.message()).await;
+    first.map_err(|_| Status::deadline_exceeded("a stream without a message"))?
+}
+
+/// Judges what peers refuse: a node that runs on a copied directory must stop.
+pub async fn watch_refusals(health: Arc<Health>, mut refusals: mpsc::UnboundedReceiver<PeerRefusal>) {
+    let mut said = None;
+    while let Some(refusal) = refusals.recv().await {
+        match refusal.kind {
+            RefusalKind::CopiedDirectory | RefusalKind::TooOld => health.fail(refusal.why),
+            // It has just started, or is stopping: no news for anybody.
+            RefusalKind::NotReady => tracing::debug!(peer = %refusal.peer, "peer refused: {}", refusal.why),
+            RefusalKind::WrongAddress | RefusalKind::CommittedIsMissing => {
+                // Repeated every heartbeat.
+                if said.as_ref() != Some(&refusal.why) {
+                    tracing::warn!(peer = %refusal.peer, "peer refused: {}", refusal.why);
+                    said = Some(refusal.why);
+                }
+            }
+        }
+    }
+}
+
+/// `None` if the laboratory has lost the question or its answer. Pings measure the real network, so it lets
+/// them pass.
+async fn answer(admitted: Arc<Admitted>, question: pb::Question) -> Option<pb::Answer> {
+    let running = &admitted.running;
+    let link = admitted.link.as_ref().filter(|_| !matches!(question.question, Some(Question::Ping(_))));
+    if let Some(link) = link {
+        link.receive.deliver(Lane::Control).await?;
+    }
+    let answer = match question.question {
+        Some(Question::Ping(_)) => Answer::Pong(pb::Done {}),
+        Some(Question::Heartbeat(message)) => match running.consensus.server().heartbeat(message).await {
+            Ok(reply) => Answer::Heartbeat(reply),
+            Err(status) => Answer::Failed(status.message().to_owned()),
+        },
+        Some(Question::ReadIndex(question)) => Answer::ReadIndex(read_index(&admitted, question).await),
+        Some(Question::Forward(writes)) => Answer::Forward(running.writes.submit_forwarded(writes).await),
+        None => Answer::Failed("the request is unknown to this version".to_owned()),
+    };
+    if let Some(link) = link {
+        link.send.deliver(Lane::Control).await?;
+    }
+    Some(pb::Answer { id: question.id, answer: Some(answer) })
+}
+
+async fn read_index(admitted: &Admitted, question: pb::ReadIndexRequest) -> pb::ReadIndexReply {
+    let vote = question.vote.and_then(|vote| vote_from_pb(Some(vote)).ok());
+    match admitted.running.reads.read_index_for(admitted.from, vote).await {
+        Ok(ReadIndex { index, lease_clock_ms }) => {
+            let read = Some(pb::LogId { term: 0, index });
+            pb::ReadIndexReply { read, lease_clock_ms, refused: String::new() }
+        }
+        Err(why) => pb::ReadIndexReply { read: None, lease_clock_ms: 0, refused: why },
+    }
+}
+
+impl Peer for PeerService {
+    async fn hello(&self, _request: Request<pb::HelloRequest>) -> Reply<pb::HelloReply> {
+        Ok(Response::new(self.local.hello_reply(self.running.get().map(|running| &running.consensus))))
+    }
+
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Reply<pb::JoinReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let running = self.running.get();
+        if let Some(name) = message.me.as_ref().and_then(|me| MemberName::parse(&me.name).ok()) {
+            let members = running.map_or_else(Vec::new, |running| running.consensus.view().members);
+            sender.may_speak_for(&name, &message.url, &members)?;
+        }
+        let members = running.map(|running| &*running.members);
+        Ok(Response::new(join::let_in(members, message, sender.ip).await))
+    }
+
+    async fn register(&self, request: Request<pb::RegisterRequest>) -> Reply<pb::RegisterReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let Admitted { running, from, .. } = self.identify(&sender, message.header.as_ref()).await?;
+        running.registration.register(from, &message).await.map(Response::new)
+    }
+
+    type AppendStream = Pin<Box<dyn Stream<Item = Result<pb::AppendReply, Status>> + Send>>;
+
+    async fn append(&self, request: Request<Streaming<pb::AppendRequest>>) -> Reply<Self::AppendStream> {
+        let (sender, mut messages) = (Sender::of(&request), request.into_inner());
+        let Some(first) = first_message(&mut messages).await? else {
+            return Ok(Response::new(Box::pin(futures::stream::empty())));
+        };
+        let Admitted { running, link, .. } = self.admit(&sender, first.header.as_ref()).await?;
+        let messages = futures::stream::iter([Ok(first)]).chain(messages);
+        let messages = through(link.clone(), |link| &link.receive, Lane::Bulk, Box::pin(messages));
+        let replies = running.consensus.server().append(messages);
+        Ok(Response::new(Box::pin(through(link, |link| &link.send, Lane::Control, Box::pin(replies)))))
+    }
+
+    type AskStream = Pin<Box<dyn Stream<Item = Result<pb::Answer, Status>> + Send>>;
+
+    async fn ask(&self, request: Request<Streaming<pb::Question>>) -> Reply<Self::AskStream> {
+        let (sender, mut questions) = (Sender::of(&request), request.into_inner());
+        let Some(first) = first_message(&mut questions).await? else {
+            return Ok(Response::new(Box::pin(futures::stream::empty())));
+        };
+        let admitted = Arc::new(self.admit(&sender, first.header.as_ref()).await?);
+        // A broken stream ends the input; who asks opens another one.
+        let questions = questions.scan((), |(), question| std::future::ready(question.ok()));
+        let answers = questions.map(move |question| answer(admitted.clone(), question));
+        Ok(Response::new(Box::pin(
+            answers.buffer_unordered(MAX_QUESTIONS).filter_map(std::future::ready).map(Ok),
+        )))
+    }
+
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> Reply<pb::VoteReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let admitted = self.admit(&sender, message.header.as_ref()).await?;
+        admitted.answer(admitted.running.consensus.server().vote(message)).await
+    }
+
+    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Reply<pb::VoteReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let admitted = self.admit(&sender, message.header.as_ref()).await?;
+        admitted.answer(admitted.running.consensus.server().pre_vote(message)).await
+    }
+
+    async fn transfer_leader(&self, request: Request<pb::TransferRequest>) -> Reply<pb::TransferReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let admitted = self.admit(&sender, message.header.as_ref()).await?;
+        admitted.answer(admitted.running.consensus.server().transfer_leader(message)).await
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotPart>>,
+    ) -> Reply<pb::SnapshotReply> {
+        let (sender, mut parts) = (Sender::of(&request), request.into_inner());
+        let Some(pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Header(header)), .. }) =
+            first_message(&mut parts).await?
+        else {
+            return Err(Status::invalid_argument("a snapshot without its header"));
+        };
+        let admitted = self.admit(&sender, header.header.as_ref()).await?;
+        admitted.answer_transfer(admitted.running.consensus.server().install_snapshot(header, parts)).await
+    }
+
+    async fn state_hash(&self, request: Request<pb::StateHashRequest>) -> Reply<pb::StateHashReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let admitted = self.admit(&sender, message.header.as_ref()).await?;
+        let pb::LogId { term, index } = message.at.unwrap_or_default();
+        let answer = admitted.running.comparer.checks.answer(LogId { term, index }, message.format);
+        admitted.answer(async { Ok(pb::StateHashReply { result: Some(answer) }) }).await
+    }
+
+    async fn change_members(
+        &self,
+        request: Request<pb::ChangeMembersRequest>,
+    ) -> Reply<pb::ChangeMembersReply> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let admitted = self.admit(&sender, message.header.as_ref()).await?;
+        let members = &admitted.running.members;
+        admitted.answer(async { Ok(members.change_for(message.change).await) }).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::CertificateDer;
+    use rustls::pki_types::pem::PemObject;
+
+    use super::*;
+    use bellwether_base::env::tls::issue;
+    use bellwether_base::types::Incarnation;
+
+    #[test]
+    fn a_certificate_names_a_member_or_its_host() {
+        let issued = issue::self_signed("node-4", &["10.0.0.4".to_owned()]).expect("a certificate");
+        let certificate = CertificateDer::from_pem_slice(issued.certificate.as_bytes()).expect("PEM");
+        let certificate = Certificate::new(&[certificate], true).expect("it can be read");
+        let sender = Sender { certificate: Some(Arc::new(certificate)), ip: None };
+        let name = MemberName::parse("10.0.0.4-4000").expect("a name");
+        let added = MemberView { name, incarnation: Incarnation::NONE, ..MemberView::default() };
+        assert!(sender.may_speak_as(&added, &[]).is_ok());
+        let started = MemberView { incarnation: Incarnation(uuid::Uuid::from_u128(1)), ..added };
+        assert!(sender.may_speak_as(&started, &[]).is_err());
+        let here = MemberView { url: "https://10.0.0.4:2380".to_owned(), ..started.clone() };
+        let other = |name| MemberView { name: MemberName::parse(name).expect("a name"), ..here.clone() };
+        assert!(sender.may_speak_as(&here, &[here.clone(), other("another")]).is_ok(), "it is for this host");
+        assert!(
+            sender.may_speak_as(&here, &[here.clone(), other("node-4")]).is_err(),
+            "it is the other member's"
+        );
+        let name = MemberName::parse("node-4").expect("a name");
+        assert!(sender.may_speak_as(&MemberView { name, ..started }, &[]).is_ok());
+    }
+}

@@ -1,0 +1,185 @@
+//! Checks the caller's permissions before anything reaches the node.
+//!
+//! No other file in this module has the node. [`Session::authorize`] and [`Session::admit`] give access
+//! to it after a successful check. [`Session::node`] gives access for data that every client may
+//! see. With authentication off, every caller may do everything, and a check only reads one flag.
+//!
+//! A write is checked twice: by `admit`, and again when it is applied. So a permission that is
+//! revoked in between no longer counts, and all members decide alike.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::peers::Running;
+use crate::writes::Writes;
+use crate::{Node, Shared};
+use bellwether_base::env::net::Remote;
+use bellwether_base::error::Result;
+use bellwether_base::proto::log;
+use bellwether_base::types::Revision;
+use bellwether_store::{Ask, ReadError, Store, Who};
+
+use super::kv::failed;
+use super::{IdempotencyKey, ReadOptions};
+
+/// The sender of a request. Each command in the log names its caller.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Caller {
+    /// A client that has not authenticated.
+    #[default]
+    Anybody,
+    /// A user who logged in at this revision of the users.
+    User { name: Arc<str>, revision: u64 },
+}
+
+impl Caller {
+    /// The caller as a command names it; `None` for [`Caller::Anybody`].
+    pub fn to_log(&self) -> Option<log::Caller> {
+        match self {
+            Caller::Anybody => None,
+            Caller::User { name, revision: auth_revision } => {
+                let who = Some(log::caller::Who::User(name.to_string()));
+                Some(log::Caller { who, auth_revision: *auth_revision })
+            }
+        }
+    }
+
+    fn who(&self) -> Who<'_> {
+        match self {
+            Caller::Anybody => Who::Anybody,
+            Caller::User { name, revision } => Who::User { name, revision: *revision },
+        }
+    }
+}
+
+/// A node as one caller sees it. Clones have the same caller.
+#[derive(Clone)]
+pub struct Session {
+    node: Node,
+    caller: Caller,
+    /// The caller's connection, if there is one.
+    pub(super) remote: Option<Arc<Remote>>,
+    /// The key of the caller's write, if it has one.
+    pub(super) idempotency_key: Option<IdempotencyKey>,
+}
+
+impl Node {
+    pub fn session(&self, caller: Caller) -> Session {
+        Session { node: self.clone(), caller, remote: None, idempotency_key: None }
+    }
+}
+
+impl Session {
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Returns a session of another caller on the same node and connection.
+    pub(super) fn of(&self, caller: Caller) -> Self {
+        Self { caller, ..self.clone() }
+    }
+
+    /// Returns a session of the same caller on this connection.
+    pub fn on(&self, remote: Option<&Arc<Remote>>) -> Self {
+        Self { remote: remote.cloned(), ..self.clone() }
+    }
+
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.remote.as_ref().map(|remote| remote.address.ip())
+    }
+
+    /// Logs a change that only operators make, and whether it was done.
+    pub(super) fn note<T>(&self, what: impl Display, outcome: &Result<T>) {
+        let by = match &self.caller {
+            Caller::Anybody => "anybody".to_owned(),
+            Caller::User { name, .. } => name.to_string(),
+        };
+        let from =
+            self.remote.as_ref().map_or_else(|| "here".to_owned(), |remote| remote.address.to_string());
+        match outcome {
+            Ok(_) => tracing::info!(by, from, "Changed: {what}"),
+            Err(error) => tracing::warn!(by, from, %error, "Not changed: {what}"),
+        }
+    }
+
+    /// Gives access to the node without a check, for data that every client may see.
+    pub(super) fn node(&self) -> &Shared {
+        &self.node.shared
+    }
+
+    /// Gives access to the store without a check, like [`Session::node`].
+    pub(super) fn store(&self) -> &Store {
+        &self.node().store
+    }
+
+    /// Gives access to the services that need a cluster, like [`Session::node`]. `None`: the node has no
+    /// cluster yet.
+    pub(super) fn running(&self) -> Option<&Running> {
+        self.node().running.get().map(|running| &**running)
+    }
+
+    /// Like [`Session::running`], with the error that a client gets before the node has a cluster.
+    pub(super) fn require_running(&self) -> Result<&Running> {
+        self.running().ok_or_else(|| self.node().health.no_cluster())
+    }
+
+    /// Gives access to the node if the caller has the permission `ask`.
+    pub(super) fn authorize(&self, ask: Ask<'_>) -> Result<&Shared> {
+        self.store().judge_ask(self.caller.who(), ask)?;
+        Ok(self.node())
+    }
+
+    /// Whether authentication is on.
+    pub fn asks_who(&self) -> bool {
+        self.store().asks_who()
+    }
+
+    /// Whether the caller may know the members of the cluster and their addresses.
+    pub fn is_trusted(&self) -> bool {
+        self.require_login().is_ok()
+    }
+
+    pub fn require_login(&self) -> Result<()> {
+        self.authorize(Ask::Login).map(drop)
+    }
+
+    /// Returns an error if the caller may not read this node's metrics.
+    pub fn require_metrics(&self) -> Result<()> {
+        if self.config().metrics_need_login { self.require_login() } else { Ok(()) }
+    }
+
+    /// Returns an error if the caller does not have the role `root`.
+    pub fn require_root(&self) -> Result<()> {
+        self.authorize(Ask::Root).map(drop)
+    }
+
+    /// Returns the result of `read`, at the revision `at`, if the caller has the permission `ask`. The
+    /// permission is checked again after the read, because users or permissions may have changed in the
+    /// meantime.
+    pub(super) fn look<T>(
+        &self,
+        ask: Ask<'_>,
+        at: Option<Revision>,
+        read: impl FnOnce(&Store) -> Result<T, ReadError>,
+    ) -> Result<T> {
+        let asked_at = self.store().asked_at();
+        let found = read(&self.authorize(ask)?.store).map_err(|error| failed(error, at))?;
+        if self.store().asked_at() != asked_at {
+            self.authorize(ask)?;
+        }
+        Ok(found)
+    }
+
+    /// Gives access to the writes for this command if its caller has the permissions for it. Apply
+    /// checks the command again; this check only refuses early. Before it refuses, it waits for the
+    /// newest users and permissions, which this member may not have yet.
+    pub(super) async fn admit(&self, command: &log::Command, timeout: Duration) -> Result<&Writes> {
+        if self.store().judge(command).is_err() {
+            Box::pin(self.readable(ReadOptions::newest(false, timeout))).await?;
+            self.store().judge(command)?;
+        }
+        Ok(&self.require_running()?.writes)
+    }
+}

@@ -1,0 +1,179 @@
+//! Requests of operators to one node: health, sizes, hashes, alarms and members.
+
+use std::time::Duration;
+
+use crate::health::Alarm;
+use crate::membership::changes::MembersChanged;
+use crate::peers::Running;
+use crate::writes::formats::LogFormats;
+use bellwether_base::env::threads;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::etcd::Pending;
+use bellwether_base::proto::log::{self, command::Op};
+use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
+use bellwether_store::{Ask, KeysHash};
+
+use super::kv::failed;
+use super::ops::{AlarmKind, AlarmSet, MemberChange, RaisedAlarm, StoreStats};
+use super::{Session, WriteOptions, Written};
+
+/// The core thread counts as stuck after this time without running. Its disk may not answer, or a
+/// computation takes too long.
+const CORE_SILENCE: Duration = Duration::from_secs(2);
+
+impl Session {
+    /// Returns the ids of the cluster and of this node. `None`: the node has no cluster yet.
+    pub fn ids(&self) -> Option<(ClusterId, MemberId)> {
+        self.running().map(|Running { consensus, .. }| (consensus.options().cluster, consensus.me()))
+    }
+
+    /// Returns the newest term that this node has seen; 0 before it has a cluster.
+    pub fn term(&self) -> Term {
+        self.running().map_or(0, |running| running.consensus.term())
+    }
+
+    /// Whether this node is a voter of its cluster.
+    pub fn votes(&self) -> bool {
+        self.running().is_some_and(|Running { consensus, .. }| {
+            consensus.view().member(consensus.me()).is_some_and(|me| me.voter)
+        })
+    }
+
+    /// Whether this node is a learner until an operator promotes it.
+    pub fn stays_learner(&self) -> bool {
+        self.running().is_some_and(|running| running.consensus.stays_learner())
+    }
+
+    /// `None`: the node has no cluster yet.
+    pub fn log_formats(&self) -> Option<LogFormats> {
+        self.running().map(|running| running.writes.formats())
+    }
+
+    pub fn stats(&self) -> StoreStats {
+        self.store().stats()
+    }
+
+    /// Returns the size of the log on disk in bytes.
+    pub fn log_disk_bytes(&self) -> u64 {
+        self.node().log.disk_bytes()
+    }
+
+    /// Whether writes that grow the store may be refused: the disk has less free space than its
+    /// reserve, or the quota has no room for the largest request.
+    pub fn lacks_room(&self) -> bool {
+        let node = self.node();
+        node.health.has_no_space() || !node.health.quota_allows(node.config.max_request_bytes)
+    }
+
+    /// Returns the free space on the disk in bytes. `None`: the disk does not report it.
+    pub fn free_disk_bytes(&self) -> Option<u64> {
+        self.node().world.disk.free_bytes()
+    }
+
+    /// Returns the size that the store may reach: the quota, or without one its present size plus
+    /// the free space above the reserve.
+    pub fn quota_bytes(&self) -> u64 {
+        let config = &self.node().config;
+        let room =
+            || self.free_disk_bytes().map_or(u64::MAX, |free| free.saturating_sub(config.min_free_bytes));
+        match config.quota_backend_bytes {
+            0 => self.stats().disk_bytes.saturating_add(room()),
+            quota => quota,
+        }
+    }
+
+    /// Shrinks this node's table file to the size of its contents. The node also does this by
+    /// itself after large deletions.
+    pub async fn shrink(&self) -> Result<()> {
+        let node = self.authorize(Ask::Root)?;
+        let _running = Pending::new(&node.metrics.etcd.defrags_running);
+        node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
+    }
+
+    /// Returns the time since the start of this process, or of this node in a simulation.
+    pub fn uptime(&self) -> Duration {
+        self.node().started.elapsed()
+    }
+
+    /// Returns all active alarms: those that operators have raised, and this node's own.
+    pub fn alarms(&self) -> Vec<RaisedAlarm> {
+        let mut alarms = self.store().applied().alarms.all().to_vec();
+        let member = self.ids().map_or(MemberId(0), |(_, me)| me);
+        let own =
+            [(AlarmKind::Corrupt, self.state_alarm().is_some()), (AlarmKind::NoSpace, self.lacks_room())];
+        alarms.extend(own.into_iter().filter(|(_, on)| *on).map(|(kind, _)| RaisedAlarm { member, kind }));
+        alarms.sort_unstable();
+        alarms.dedup();
+        alarms
+    }
+
+    /// Raises or clears an alarm for every member. An alarm that a node raised by itself ends only
+    /// with its cause.
+    pub async fn set_alarm(
+        &self,
+        alarm: RaisedAlarm,
+        raised: bool,
+        options: WriteOptions,
+    ) -> Result<Written<AlarmSet>> {
+        let RaisedAlarm { member: MemberId(member), kind } = alarm;
+        let op = Op::SetAlarm(log::SetAlarm { member, kind: kind.into(), raised });
+        let written = self.write(op, None, options).await;
+        self.note(format_args!("alarm {kind:?} {}", if raised { "on" } else { "off" }), &written);
+        written
+    }
+
+    /// Hands the leadership to another voter and returns the new leader. `None`: to the first voter
+    /// that answers. Works only on the leader.
+    pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
+        self.authorize(Ask::Root)?;
+        let moved = self.require_running()?.hand_over.move_leader(to, timeout).await;
+        let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
+        self.note(format_args!("leadership to {to}"), &moved);
+        moved
+    }
+
+    /// Adds, removes, promotes or moves a member. Any node can do this through the leader.
+    pub async fn change_members(&self, change: MemberChange, timeout: Duration) -> Result<MembersChanged> {
+        self.authorize(Ask::Root)?;
+        let what = format!("members: {change:?}");
+        let changed = async { self.require_running()?.members.change(change, timeout).await }.await;
+        self.note(what, &changed);
+        changed
+    }
+
+    /// Returns the alarm that keeps this node from serving clients: its state differs from the
+    /// other members'.
+    pub fn state_alarm(&self) -> Option<Alarm> {
+        self.node().health.alarm()
+    }
+
+    /// Returns a hash over the whole state and the last applied entry. All replicas have the same
+    /// hash at the same entry.
+    pub async fn state_hash(&self) -> Result<(Option<LogId>, [u8; 32])> {
+        let node = self.authorize(Ask::Root)?;
+        let store = node.store.clone();
+        let hashed = node.world.workers.run("state-hash", move || store.state_hash()).await;
+        hashed.and_then(|hashed| hashed).map_err(|error| Error::Failed { why: error.to_string() })
+    }
+
+    /// Returns a hash over the keys at a revision, which is the same on every replica.
+    pub async fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash> {
+        let node = self.authorize(Ask::Root)?;
+        let store = node.store.clone();
+        let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
+        hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| failed(error, at))
+    }
+
+    /// Checks the health of this process. The check runs on the core thread, because that thread
+    /// may be stuck while the one that serves this call still works.
+    pub async fn alive(&self) -> Result<()> {
+        if let Some(why) = self.node().health.failure() {
+            return Err(Error::Failed { why });
+        }
+        let core = self.node().world.threads.core();
+        match tokio::time::timeout(CORE_SILENCE, threads::run_on(&core, async {})).await {
+            Ok(answer) => answer.map_err(|error| Error::Failed { why: error.to_string() }),
+            Err(_) => Err(Error::Failed { why: format!("consensus has not run for {CORE_SILENCE:?}") }),
+        }
+    }
+}

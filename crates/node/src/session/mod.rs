@@ -1,0 +1,111 @@
+//! The only way for clients into a node: [`Node::session`](super::Node::session).
+//!
+//! A [`Session`] is a node as one caller sees it. The caller's requests are methods of the session,
+//! and [`ops`] has the types of their arguments and replies:
+//!
+//! - `kv`, `watches`, `leases`: keys, watches and leases;
+//! - `line`: locks and elections;
+//! - `status`: the state of the node;
+//! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
+//! - [`idempotency`]: writes that can be repeated safely;
+//! - [`observe`]: data for the web page;
+//! - `login`, `tokens`, `guessing`: authentication.
+//!
+//! None of these files has the node itself. Only the [`door`] has it, and gives access after it has
+//! checked the caller's permissions. There is no other way from here to the store, the log or the
+//! switches of the laboratory.
+//!
+//! Example: user alice puts a key. [`Session::put`] makes a command that names alice as its caller.
+//! The door checks that alice may write that key, and then the command is replicated.
+
+mod backups;
+mod door;
+mod guessing;
+mod idempotency;
+mod kv;
+pub mod lab;
+mod leases;
+mod line;
+mod login;
+mod maintenance;
+pub mod observe;
+pub mod ops;
+mod status;
+mod tokens;
+mod users;
+mod watches;
+
+use std::sync::Arc;
+
+use crate::config::Config;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::{self, command};
+use bellwether_base::types::Revision;
+use bellwether_store::Reply;
+
+use self::ops::Condition;
+
+pub use self::backups::{BackupParts, Backups, Rest};
+pub use self::door::{Caller, Session};
+pub use self::idempotency::IdempotencyKey;
+pub use self::kv::Changes;
+pub use self::leases::LeaseState;
+pub use self::line::{LeaderSeen, LinedUp, Place};
+pub use self::login::{Credentials, Logins};
+pub use self::status::{Leadership, Status};
+pub use self::watches::{Told, Watches};
+pub use crate::reads::ReadOptions;
+pub use crate::writes::{WriteOptions, Written};
+
+impl Session {
+    pub fn config(&self) -> &Config {
+        &self.node().config
+    }
+
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.node().metrics
+    }
+
+    /// The store's newest revision on this node.
+    pub fn revision(&self) -> Revision {
+        self.store().revision()
+    }
+
+    /// Whether this member has known no leader for some election timeouts.
+    pub fn is_leaderless(&self) -> bool {
+        self.node().leaderless.now()
+    }
+
+    /// Returns when [`Session::is_leaderless`] becomes true.
+    pub async fn leaderless(&self) {
+        self.node().leaderless.begins().await;
+    }
+
+    /// Replicates one command. Returns an error if apply refuses it.
+    async fn write<T: TryFrom<Reply, Error = Error>>(
+        &self,
+        op: command::Op,
+        condition: Option<Condition>,
+        options: WriteOptions,
+    ) -> Result<Written<T>> {
+        let precondition = condition.map(log::Precondition::from);
+        let caller = self.caller().to_log();
+        let command = self.with_idempotency_key(log::Command { precondition, caller, ..op.into() });
+        let done = self.admit(&command, options.timeout).await?.submit(command, options).await?;
+        let reply = match done.reply {
+            None => None,
+            Some(Reply::Refused { why }) => return Err(Error::Refused(why)),
+            Some(Reply::PreconditionFailed { current, .. }) => {
+                return Err(Error::ConditionFailed { current });
+            }
+            Some(reply) => Some(T::try_from(reply)?),
+        };
+        Ok(Written { reply, replayed: done.replayed, at: done.at, leader: done.leader, acked: done.acked })
+    }
+
+    /// Returns when this node's store may be read.
+    pub async fn readable(&self, options: ReadOptions) -> Result<()> {
+        self.node().reads.wait_until_readable(options).await
+    }
+}

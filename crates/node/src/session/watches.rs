@@ -1,0 +1,136 @@
+//! Streams of watches, limited to the keys that the caller may read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::watch::limits::RETRY_AFTER;
+use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Unauthorized;
+use bellwether_base::types::{Consistency, Revision};
+use bellwether_store::Ask;
+
+use super::ops::KeyRange;
+use super::{Caller, ReadOptions, Session};
+
+/// The watches of one stream.
+pub struct Watches {
+    /// The session that created the latest watch. All watches of a stream belong to the same client.
+    session: Session,
+    stream: WatchStream,
+    judged: BTreeMap<i64, Judged>,
+}
+
+/// The keys of a watch, and the value of [`Store::asked_at`] when the watch was last allowed.
+///
+/// [`Store::asked_at`]: bellwether_store::Store::asked_at
+struct Judged {
+    range: KeyRange,
+    at: u64,
+}
+
+/// A message to the client of a stream.
+pub enum Told {
+    Delivery(Delivery),
+    /// The watch is cancelled: its user may no longer read these keys.
+    Forbidden {
+        id: i64,
+        why: Error,
+    },
+}
+
+impl Session {
+    /// Opens a stream of watches on this member's store, as soon as the store may be read.
+    pub async fn watch(&self, timeout: Duration) -> Result<Watches> {
+        let node = self.node();
+        if node.health.is_draining() {
+            return Err(Error::Stopping);
+        }
+        let local = Consistency::Local;
+        let options = ReadOptions { consistency: local, min_revision: None, timeout, awaits_leader: false };
+        self.readable(options).await?;
+        let refused =
+            |why: RefusedWatch| Error::Overloaded { why: why.to_string(), retry_after: RETRY_AFTER };
+        let stream = node.watching.open_stream().map_err(refused)?;
+        Ok(Watches { session: self.clone(), stream, judged: BTreeMap::new() })
+    }
+}
+
+impl Watches {
+    /// Creates a watch for the caller of this session. The outer error: the caller may not read these
+    /// keys.
+    pub fn create(
+        &mut self,
+        session: &Session,
+        spec: WatchSpec,
+    ) -> Result<Result<CreatedWatch, RefusedWatch>> {
+        let range = spec.subject.range.clone();
+        let at = allowed_at(session, &range)?;
+        self.session = session.clone();
+        let created = self.stream.create(spec);
+        if let Ok(created) = &created {
+            self.judged.insert(created.id, Judged { range, at });
+        }
+        Ok(created)
+    }
+
+    /// Returns false if there is no such watch.
+    pub fn cancel(&mut self, id: i64) -> bool {
+        self.judged.remove(&id);
+        self.stream.cancel(id)
+    }
+
+    pub fn ask_progress(&mut self) {
+        self.stream.ask_progress();
+    }
+
+    pub fn revision(&self) -> Revision {
+        self.stream.revision()
+    }
+
+    /// Returns the next message for the client. Cancel-safe: nothing is lost if the future is
+    /// dropped.
+    pub async fn next(&mut self) -> Result<Told, Ended> {
+        let delivery = self.stream.next().await?;
+        if let Delivery::Compacted { id, .. } = &delivery {
+            self.judged.remove(id);
+        }
+        if let Delivery::Events { id, .. } = &delivery
+            && let Err(why) = self.judge_again(*id)
+        {
+            if why != Unauthorized::PermissionDenied.into() {
+                return Err(Ended::LoggedOut);
+            }
+            let id = *id;
+            self.cancel(id);
+            return Ok(Told::Forbidden { id, why });
+        }
+        Ok(Told::Delivery(delivery))
+    }
+
+    /// Checks the permission again if users or permissions have changed since the last check.
+    fn judge_again(&mut self, id: i64) -> Result<()> {
+        if let Some(judged) = self.judged.get_mut(&id)
+            && self.session.store().asked_at() != judged.at
+        {
+            judged.at = allowed_at(&logged_in_now(&self.session), &judged.range)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a session of the same user with a login that no change makes invalid. As in etcd, a user's
+/// new password does not end the user's watches. Only a missing permission does.
+fn logged_in_now(session: &Session) -> Session {
+    match session.caller() {
+        Caller::User { name, .. } => session.of(Caller::User { name: name.clone(), revision: u64::MAX }),
+        Caller::Anybody => session.clone(),
+    }
+}
+
+fn allowed_at(session: &Session, range: &KeyRange) -> Result<u64> {
+    // Read the counter before the check: a change during the check is then noticed next time.
+    let asked_at = session.store().asked_at();
+    session.authorize(Ask::Read(range))?;
+    Ok(asked_at)
+}

@@ -1,0 +1,228 @@
+//! Limits the history that the store keeps: the leader compacts revisions that are too old or too
+//! many.
+//!
+//! The store knows the time of each revision, also after a restart. [`Retention::goal`] decides,
+//! [`compact`] proposes. If a compaction fails, the next look proposes it again.
+//!
+//! The age is measured on the lease clock. A wall clock that jumps could otherwise delete a whole
+//! history. Time without a leader does not count, so history is then kept longer.
+//!
+//! Example: by default, the changes of the last hour can be read in any case. Older ones stay for up
+//! to 31 days, as long as they are small enough. So a store with settings keeps its changes for a
+//! month, and a store with a thousand writes a second for little more than an hour.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+
+use crate::config::Config;
+use crate::lease_clock::LeaseClock;
+use crate::writes::Writes;
+use bellwether_base::proto::log::{Compact, command::Op};
+use bellwether_base::types::{Revision, Role};
+use bellwether_store::Times;
+
+use super::disk::DiskSpace;
+
+/// How often the leader checks. History is kept too long by up to a second of writes.
+const LOOK: Duration = Duration::from_secs(1);
+/// The history may pass its limit by this part of the age. Then one compaction removes the whole excess.
+const STEPS_PER_AGE: u64 = 20;
+/// The number of revisions, and their size, may pass its limit by this fraction, then one compaction
+/// removes the whole excess. A large compaction costs less per revision, because the store removes long
+/// stretches at once.
+const SLACK: u64 = 8;
+
+/// Without `HISTORY_AGE_MS`, history of this age is always kept: long enough for a watching client to
+/// return after an outage and miss no event.
+const SURE_AGE: Duration = Duration::from_secs(3600);
+/// Without `HISTORY_AGE_MS`, history is kept for this time if it is small enough.
+const LONG_AGE: Duration = Duration::from_secs(31 * 24 * 3600);
+/// The most bytes of history that are kept for longer than [`SURE_AGE`]: a million changes of small
+/// values. They take 30 MB of memory and up to 1 GB of disk.
+const LONG_HISTORY_BYTES: u64 = 256 * 1024 * 1024;
+/// The part of the room on the disk, or of the quota, that this history may take.
+const PART_OF_ROOM: u64 = 4;
+
+/// The limits of the history.
+struct Retention {
+    /// `HISTORY_AGE_MS`. Zero: no limit by age.
+    age: Option<Duration>,
+    /// 0: no limit by number.
+    revisions: u64,
+}
+
+/// The present history.
+struct History<'a> {
+    /// The lease clock.
+    now_ms: u64,
+    revision: Revision,
+    compacted: Revision,
+    times: &'a Times,
+    /// The bytes by which the store can still grow.
+    free_bytes: u64,
+}
+
+impl History<'_> {
+    /// The revision up to which changes are older than `age`, or 0 if too few of them are.
+    fn older_than(&self, age: Duration) -> Revision {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let newest_before = |ms: u64| self.now_ms.checked_sub(ms).map_or(0, |at| self.times.newest_at(at));
+        let is_due = newest_before(age_ms.saturating_add(age_ms / STEPS_PER_AGE)) > self.compacted;
+        if is_due { newest_before(age_ms) } else { 0 }
+    }
+
+    /// The revision after which the changes have about `bytes` bytes, or 0 if there are hardly more.
+    fn larger_than(&self, bytes: u64) -> Revision {
+        let is_due = self.times.bytes_since(self.compacted) > bytes + bytes / SLACK;
+        if is_due { self.times.last_bytes(bytes) } else { 0 }
+    }
+
+    fn more_than(&self, revisions: u64) -> Revision {
+        let is_due = self.revision.saturating_sub(self.compacted) > revisions + revisions / SLACK;
+        if is_due { self.revision - revisions } else { 0 }
+    }
+}
+
+impl Retention {
+    fn new(config: &Config) -> Self {
+        let revisions = config.history_revisions.unwrap_or(config.memory.history_revisions as u64);
+        Self { age: config.history_age, revisions }
+    }
+
+    fn is_for_ever(&self) -> bool {
+        self.age == Some(Duration::ZERO) && self.revisions == 0
+    }
+
+    /// Returns the revision to compact at now.
+    fn goal(&self, history: &History<'_>) -> Option<Revision> {
+        let by_age = match self.age {
+            Some(Duration::ZERO) => 0,
+            Some(age) => history.older_than(age),
+            None => {
+                let room = history.free_bytes.saturating_add(history.times.bytes_since(history.compacted));
+                let too_large = history.larger_than(LONG_HISTORY_BYTES.min(room / PART_OF_ROOM));
+                history.older_than(LONG_AGE).max(too_large.min(history.older_than(SURE_AGE)))
+            }
+        };
+        let by_number = if self.revisions > 0 { history.more_than(self.revisions) } else { 0 };
+        // Nothing can be compacted at or before revision 1.
+        Some(by_age.max(by_number)).filter(|goal| *goal > history.compacted.max(1))
+    }
+}
+
+/// Compacts the history while this node is the leader. Only the leader's settings count.
+pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
+    let DiskSpace { config, store, consensus, .. } = &*space;
+    let retention = Retention::new(config);
+    if retention.is_for_ever() {
+        return;
+    }
+    let mut ticks = tokio::time::interval(LOOK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if consensus.role() != Role::Leader {
+            continue;
+        }
+        let (now_ms, free_bytes) = (clock.now_ms(), space.free_bytes());
+        let (revision, compacted) = store.revisions();
+        let goal = store
+            .with_times(|times| retention.goal(&History { now_ms, revision, compacted, times, free_bytes }));
+        if let Some(revision) = goal {
+            let compact = Op::Compact(Compact { revision });
+            if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
+                tracing::debug!(%error, "the compaction failed; it will be tried again");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+    const MINUTE_MS: u64 = 60_000;
+    const PLENTY: u64 = u64::MAX;
+
+    /// A store that makes a revision every minute, and compacts as `retention` says. The store checks each
+    /// goal before it compacts.
+    fn run(retention: &Retention, minutes: u64, bytes: u64, free_bytes: u64, check: impl Fn(u64, Revision)) {
+        let (mut times, mut compacted) = (Times::default(), 0);
+        for minute in 1..=minutes {
+            let (revision, now_ms) = (minute + 1, minute * MINUTE_MS);
+            times.note(revision, now_ms, now_ms, bytes);
+            let history = History { now_ms, revision, compacted, times: &times, free_bytes };
+            compacted = retention.goal(&history).unwrap_or(compacted);
+            check(minute, compacted);
+        }
+    }
+
+    #[test]
+    fn what_is_older_than_the_age_goes_and_nothing_younger() {
+        let retention = Retention { age: Some(HOUR), revisions: 0 };
+        run(&retention, 180, 100, PLENTY, |minute, compacted| {
+            // The revision that was the newest one an hour ago.
+            let newest = (minute + 1).saturating_sub(60);
+            assert!(compacted <= newest, "minute {minute}: {compacted} was needed less than an hour ago");
+            let slack = 60 / STEPS_PER_AGE + 1;
+            assert!(minute < 65 || compacted + slack >= newest, "minute {minute}: only {compacted} goes");
+        });
+    }
+
+    #[test]
+    fn more_revisions_than_asked_go_whatever_their_age() {
+        let retention = Retention { age: Some(HOUR), revisions: 1_000 };
+        let times = Times::default();
+        let goal = |revision, compacted| {
+            let history = History { now_ms: 0, revision, compacted, times: &times, free_bytes: PLENTY };
+            retention.goal(&history)
+        };
+        assert_eq!(goal(1_125, 0), None, "within the slack");
+        assert_eq!(goal(1_126, 0), Some(126));
+        assert_eq!(goal(1_126, 126), None, "done already");
+    }
+
+    #[test]
+    fn by_default_settings_are_kept_for_a_month() {
+        let retention = Retention { age: None, revisions: 5_000_000 };
+        let month = 31 * 24 * 60;
+        run(&retention, 2 * month, 1_000, PLENTY, |minute, compacted| {
+            assert!(compacted <= (minute + 1).saturating_sub(month), "minute {minute}: {compacted}");
+            assert!(
+                minute < month * 11 / 10 || compacted + month * 11 / 10 > minute,
+                "minute {minute}: {compacted}"
+            );
+        });
+    }
+
+    #[test]
+    fn by_default_large_changes_are_kept_for_an_hour() {
+        let retention = Retention { age: None, revisions: 5_000_000 };
+        // Ten minutes exceed the limit of the size.
+        run(&retention, 300, LONG_HISTORY_BYTES / 10, PLENTY, |minute, compacted| {
+            assert!(compacted <= (minute + 1).saturating_sub(60), "minute {minute}: {compacted}");
+            assert!(minute < 65 || compacted + 65 >= minute, "minute {minute}: {compacted}");
+        });
+    }
+
+    #[test]
+    fn by_default_history_leaves_room_for_data() {
+        let retention = Retention { age: None, revisions: 5_000_000 };
+        let free_bytes = 3_000_000;
+        run(&retention, 3_000, 1_000, free_bytes, |minute, compacted| {
+            // A quarter of the room for both is a third of the free room: a thousand changes.
+            assert!(minute < 1_200 || compacted + 1_300 >= minute, "minute {minute}: {compacted}");
+            assert!(compacted <= (minute + 1).saturating_sub(900), "minute {minute}: {compacted}");
+        });
+    }
+
+    #[test]
+    fn with_zeroes_everything_is_kept() {
+        let retention = Retention { age: Some(Duration::ZERO), revisions: 0 };
+        assert!(retention.is_for_ever());
+        run(&retention, 100, 1 << 40, 0, |_, compacted| assert_eq!(compacted, 0));
+    }
+}

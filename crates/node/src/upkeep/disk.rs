@@ -1,0 +1,120 @@
+//! Watches the disk: limits the size of the log, refuses growth when the disk or the quota is full, and lets
+//! another node lead while the disk does not answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::health::Health;
+use bellwether_base::env::Disk;
+use bellwether_base::types::ElectionPolicy;
+use bellwether_raft::Consensus;
+use bellwether_raft::election::{successor, transfer_view};
+use bellwether_store::Store;
+use bellwether_wal::Log;
+
+/// How often the size of the log is checked.
+const DISK_CHECK: Duration = Duration::from_secs(1);
+/// How often the free space is checked. The log and the table together must not write more than
+/// `min_free_bytes` in this time.
+const SPACE_CHECK: Duration = Duration::from_millis(100);
+
+/// How long a node does not lead after its disk was nearly full. Free space can come and go
+/// quickly, and the leadership should not change each time.
+const DISK_LOW_FOR: Duration = Duration::from_secs(10);
+
+/// A disk that has finished no write for so long is stalled. Clients wait for a write up to 5 s.
+const STALLED: Duration = Duration::from_secs(1);
+/// For so long, another node must have had everything that a stalled disk has not. If all nodes share one slow
+/// disk, one of them is always the last.
+const OTHERS_DONE: Duration = Duration::from_millis(500);
+/// The shortest time between two lines in the log about a stalled disk.
+const STALL_LINES: Duration = Duration::from_secs(60);
+
+pub struct DiskSpace {
+    pub config: Arc<Config>,
+    pub disk: Arc<dyn Disk>,
+    pub log: Log,
+    pub store: Store,
+    pub consensus: Consensus,
+    pub health: Arc<Health>,
+}
+
+impl DiskSpace {
+    /// The number of bytes by which the store can still grow.
+    pub fn free_bytes(&self) -> u64 {
+        self.disk.free_bytes().unwrap_or(u64::MAX).min(self.health.quota_left_bytes())
+    }
+
+    /// Keeps the log below its maximum size. Also lets the last entries reach the table when there
+    /// are no further writes.
+    pub async fn limit_log(self: Arc<Self>) {
+        let most = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
+        let mut ticks = tokio::time::interval(DISK_CHECK);
+        loop {
+            ticks.tick().await;
+            self.consensus.tell_durable();
+            if self.log.disk_bytes() > most {
+                self.consensus.trim_log().await;
+            }
+        }
+    }
+
+    /// Refuses writes that grow the store while there is no space, and accepts them again by
+    /// itself.
+    pub async fn watch_space(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(SPACE_CHECK);
+        let (mut was_low, mut was_full, mut last_low) = (false, false, None);
+        loop {
+            ticks.tick().await;
+            let low = self.disk.free_bytes().is_some_and(|free| free < self.config.min_free_bytes);
+            match (std::mem::replace(&mut was_low, low), low) {
+                (false, true) => tracing::error!(
+                    "the disk is nearly full: while this node is the leader, it refuses writes that grow the data. Free some space"
+                ),
+                (true, false) => tracing::info!("the disk has enough free space again"),
+                _ => {}
+            }
+            let (quota, bytes) = (self.config.quota_backend_bytes, self.store.stats().row_bytes);
+            let left = if quota > 0 { quota.saturating_sub(bytes) } else { u64::MAX };
+            self.health.set_space(low || left == 0, left);
+            let full = !self.health.quota_allows(self.config.max_request_bytes);
+            match (std::mem::replace(&mut was_full, full), full) {
+                (false, true) => tracing::error!(
+                    "the store has {bytes} bytes, and QUOTA_BACKEND_BYTES is {quota}: writes that do not fit are refused. Delete keys and compact, or raise the quota"
+                ),
+                (true, false) => tracing::info!("the store has enough room below its quota again"),
+                _ => {}
+            }
+            last_low = if low { Some(Instant::now()) } else { last_low };
+            // Only a low disk, not a full quota: the quota is full on all nodes, so another leader
+            // would not help.
+            self.consensus.set_disk_low(last_low.is_some_and(|at| at.elapsed() < DISK_LOW_FOR));
+        }
+    }
+
+    /// Lets another node lead while this node's disk does not finish a write of the log, and others do.
+    pub async fn watch_stalls(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(SPACE_CHECK);
+        let (mut others_done_since, mut told) = (None::<Instant>, None::<Instant>);
+        loop {
+            ticks.tick().await;
+            let stalled_for = self.log.stalled_for();
+            let stalled = stalled_for >= STALLED;
+            if stalled && told.is_none_or(|at| at.elapsed() >= STALL_LINES) {
+                told = Some(Instant::now());
+                tracing::error!(
+                    "the disk has not finished a write for {STALLED:?}. See what the kernel says about it (dmesg)"
+                );
+            }
+            // Earlier, the write may simply take its time.
+            let others_done = stalled_for >= STALLED - OTHERS_DONE
+                && successor(ElectionPolicy::Raft, &transfer_view(&self.consensus)).is_some();
+            others_done_since = others_done.then(|| others_done_since.unwrap_or_else(Instant::now));
+            let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= OTHERS_DONE);
+            self.consensus.set_disk_stalled(stalled, only);
+        }
+    }
+}

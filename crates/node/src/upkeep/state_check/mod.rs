@@ -1,0 +1,262 @@
+//! The alarm for silent corruption: the replicas compare their states by themselves.
+//!
+//! All replicas apply the same log, so they must have the same state after the same entry. If a
+//! disk or a bug damages one of them, nobody would notice until a client reads wrong data. So the
+//! nodes compare hashes:
+//!
+//! 1. At intervals the leader proposes a mark (`StateCheck`), a log entry that changes nothing
+//!    ([`StateComparer::propose_marks`]).
+//! 2. Every node that applies the mark keeps a view of its table as it is right after that entry,
+//!    whatever is written later (`storage/mvcc/hash.rs`). The node reads this view in small steps
+//!    with pauses and computes a hash ([`StateComparer::compare`]). Apply does not wait for that.
+//! 3. Each node asks all others for their hash at the mark, and judges only itself (`judge`). A
+//!    node raises the alarm if its state differs from the majority's. If there is no majority, a
+//!    node raises the alarm if its state differs from the leader's.
+//! 4. A node in alarm ([`Alarm`]) serves no clients and gives up the leadership (`hand_over`),
+//!    also after a restart. It still votes and acknowledges entries, because its log is sound
+//!    (docs/adr/0009).
+//!
+//! The contents of the hash are defined in `storage/mvcc`. `consensus` limits what a node in alarm
+//! may do in elections, and `api` tells clients about the alarm.
+
+mod gather;
+mod judge;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::health::{Alarm, Health, list};
+use crate::membership::hello::LocalNode;
+use crate::writes::batch::{self, Clocks};
+use bellwether_base::env::Workers;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::{Command, StateCheck, command};
+use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
+use bellwether_base::types::{LogId, LogIndex, Role};
+use bellwether_raft::{Consensus, ProposeError};
+use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
+
+use self::judge::Verdict;
+
+/// The pause between two steps of reading the table: at least `MIN_PAUSE`, and `PAUSE_SHARE` times
+/// as long as the last step took. So a comparison takes a tenth of one core at most.
+const MIN_PAUSE: Duration = Duration::from_millis(1);
+const PAUSE_SHARE: u32 = 9;
+/// Hashes that are kept for nodes that reach the same mark later.
+const KEPT_HASHES: usize = 16;
+/// How long the leader's next mark waits at most until the leader has compared its state at the
+/// last one. If marks came faster than that, nodes would skip some of them, and not all nodes the
+/// same ones.
+const COMPARED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The knowledge that this node has about its own state.
+pub struct Checks {
+    /// False if this node neither asks other members nor answers them.
+    on: bool,
+    /// The hashes at the last marks, oldest first.
+    known: Mutex<VecDeque<(LogId, StateHash)>>,
+    /// The last mark at which this node compared its state.
+    compared: watch::Sender<Option<LogIndex>>,
+}
+
+impl Checks {
+    pub fn new(interval: Duration) -> Self {
+        Self { on: !interval.is_zero(), known: Mutex::default(), compared: watch::Sender::new(None) }
+    }
+
+    fn remember(&self, at: LogId, hash: StateHash) {
+        let mut known = self.known.lock();
+        if known.len() == KEPT_HASHES {
+            known.pop_front();
+        }
+        known.push_back((at, hash));
+    }
+
+    /// The answer to another member that asks for the hash at a mark.
+    pub fn answer(&self, at: LogId, format: u32) -> Answer {
+        let known = self.known.lock();
+        let found = known.iter().find(|(known, _)| *known == at);
+        let passed = known.back().is_some_and(|(last, _)| last.index > at.index);
+        match found {
+            _ if !self.on || format != STATE_HASH_FORMAT => Answer::Never(true),
+            Some((_, hash)) => Answer::Hash(hash.to_vec().into()),
+            None if passed => Answer::Never(true),
+            None => Answer::Later(true),
+        }
+    }
+}
+
+/// The service that compares this node's state with the other members' states.
+pub struct StateComparer {
+    pub local: Arc<LocalNode>,
+    pub consensus: Consensus,
+    pub clocks: Clocks,
+    pub health: Arc<Health>,
+    pub metrics: Arc<Metrics>,
+    pub workers: Workers,
+    pub checks: Checks,
+}
+
+impl StateComparer {
+    /// Proposes marks at intervals while this node is the leader. Only the leader's setting counts.
+    pub async fn propose_marks(self: Arc<Self>) {
+        let interval = self.local.config.hash_check_interval;
+        if interval.is_zero() {
+            return;
+        }
+        let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let alone = self.consensus.view().members.len() <= 1;
+            let leads = self.consensus.role() == Role::Leader && !self.health.is_draining();
+            if alone || !leads || self.health.is_in_alarm() {
+                continue;
+            }
+            // If this mark fails, the next one will do.
+            let _ = tokio::time::timeout(COMPARED_WITHIN, self.one_mark()).await;
+        }
+    }
+
+    /// Proposes a mark. Returns when this node has compared its state at that mark.
+    async fn one_mark(&self) -> Result<(), ProposeError> {
+        let mark = command::Op::StateCheck(StateCheck { leader: self.consensus.me().0 });
+        let encoded = batch::encode(vec![Command::from(mark)], 0, self.clocks.now());
+        let (at, _) = self.consensus.propose(encoded, None).await?.outcome().await?;
+        let mut compared = self.checks.compared.subscribe();
+        // An error means that the node is stopping.
+        let _ = compared.wait_for(|last| last.is_some_and(|last| last >= at.index)).await;
+        Ok(())
+    }
+
+    /// Reads the state at each mark, compares it with the other members' and acts on the verdict.
+    pub async fn compare(self: Arc<Self>, mut marks: mpsc::Receiver<MarkedState>) {
+        while let Some(marked) = marks.recv().await {
+            let (at, proposer) = (marked.at, marked.proposer);
+            match hash(&self.workers, marked).await {
+                None => tracing::warn!("cannot read the table: this comparison is skipped"),
+                Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)),
+                Some(Ok(hash)) => {
+                    self.checks.remember(at, hash);
+                    self.act_on(at, gather::verdict(&self.consensus, at, proposer, hash).await);
+                }
+            }
+            self.checks.compared.send_replace(Some(at.index));
+        }
+    }
+
+    /// Raises the alarm if a new leader's log lacks entries that were committed here. This happens if
+    /// members lose entries that they have acknowledged, and then elect that leader.
+    pub async fn watch_committed(self: Arc<Self>) {
+        self.raise(Alarm::committed_is_missing(self.consensus.missing_entries().await));
+    }
+
+    fn act_on(&self, at: LogId, verdict: Verdict) {
+        self.metrics.count_state_check(verdict.as_str());
+        match &verdict {
+            Verdict::Agrees => tracing::debug!(%at, "the state is the same on a majority of the nodes"),
+            Verdict::OthersDiffer(names) => tracing::error!(
+                "after log entry {at} the state of {} differs from that of a majority, to which this node belongs: they should have raised the alarm",
+                list(names)
+            ),
+            Verdict::Disputed(names) => tracing::error!(
+                "after log entry {at} the state of {} differs from that of this node, and no majority tells which is right",
+                list(names)
+            ),
+            Verdict::NoAnswer => tracing::debug!(%at, "too few nodes to compare the state with"),
+            Verdict::Differs(names) => self.raise(Alarm::differs(at, names)),
+            Verdict::DiffersFromLeader(name) => self.raise(Alarm::differs_from_leader(at, name)),
+        }
+        if matches!(verdict, Verdict::Agrees | Verdict::OthersDiffer(_)) {
+            self.lift_a_doubt(at);
+        }
+    }
+
+    /// Stores the alarm on disk, and stops serving and leading.
+    fn raise(&self, alarm: Alarm) {
+        tracing::error!("ALARM: {alarm}");
+        // A certain alarm keeps its first text.
+        if self.health.alarm().is_some_and(|known| known.certain || !alarm.certain) {
+            return;
+        }
+        self.set_alarm(Some(alarm));
+    }
+
+    /// Lifts an alarm that was raised without a majority. A majority now has the same state as this
+    /// node.
+    fn lift_a_doubt(&self, at: LogId) {
+        if self.health.alarm().is_some_and(|alarm| !alarm.certain) {
+            tracing::warn!(
+                "the alarm has ended: after log entry {at} a majority has the same data as this node"
+            );
+            self.set_alarm(None);
+        }
+    }
+
+    fn set_alarm(&self, alarm: Option<Alarm>) {
+        self.health.set_alarm(alarm.clone());
+        self.consensus.set_state_differs(alarm.is_some());
+        if let Err(error) = self.local.change_identity(|identity| identity.alarm = alarm) {
+            tracing::error!(%error, "cannot save the alarm: a restart will forget it");
+        }
+    }
+}
+
+/// Computes the hash of the state at a mark, in steps. `None`: no thread could be started for it.
+async fn hash(workers: &Workers, marked: MarkedState) -> Option<io::Result<StateHash>> {
+    let (mut marked, mut hasher) = (Some(marked), None);
+    let steps = workers.steps("state-hash", move || {
+        let began = Instant::now();
+        if let Some(marked) = marked.take() {
+            hasher = Some(marked.hasher()?);
+        }
+        let step = hasher.as_mut().map_or(Ok(None), StateHasher::step)?;
+        Ok((step, began.elapsed()))
+    });
+    loop {
+        let step: io::Result<(Option<StateHash>, Duration)> = steps.next().await.ok()?;
+        let (step, took) = match step {
+            Ok(step) => step,
+            Err(error) => return Some(Err(error)),
+        };
+        match step {
+            Some(hash) => return Some(Ok(hash)),
+            None => tokio::time::sleep((took * PAUSE_SHARE).max(MIN_PAUSE)).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(index: u64) -> LogId {
+        LogId { term: 1, index }
+    }
+
+    #[test]
+    fn a_hash_is_told_while_it_is_kept_and_asked_for_again_until_it_is_passed() {
+        let checks = Checks::new(Duration::from_secs(1));
+        let format = STATE_HASH_FORMAT;
+        assert_eq!(checks.answer(at(5), format), Answer::Later(true));
+        checks.remember(at(5), [5; 32]);
+        assert_eq!(checks.answer(at(5), format), Answer::Hash(vec![5; 32].into()));
+        assert_eq!(checks.answer(at(5), format + 1), Answer::Never(true), "another format");
+        assert_eq!(checks.answer(at(4), format), Answer::Never(true), "passed, and never read through");
+        assert_eq!(checks.answer(at(6), format), Answer::Later(true));
+        (10..10 + KEPT_HASHES as u64).for_each(|index| checks.remember(at(index), [1; 32]));
+        assert_eq!(checks.answer(at(5), format), Answer::Never(true), "forgotten");
+    }
+
+    #[test]
+    fn a_node_that_does_not_compare_says_so() {
+        let off = Checks::new(Duration::ZERO);
+        assert_eq!(off.answer(at(5), STATE_HASH_FORMAT), Answer::Never(true));
+    }
+}
