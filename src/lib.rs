@@ -1,11 +1,59 @@
 //! Bellwether: a replicated key-value store with leader election.
 //!
-//! This crate is the program and its commands. `crates/server` answers requests, and `crates/core` is the node.
-//! See ARCHITECTURE.md.
+//! This crate is the program and its commands ([`cli`]). The parts of a node are the crates in `crates/`, which
+//! ARCHITECTURE.md introduces. The other modules here keep the paths of released versions working.
 
 pub mod cli;
 
-pub use bellwether_base::{env, error, metrics, proto, types};
+pub use bellwether_base::{env, error, types};
+pub use bellwether_http::web;
 pub use bellwether_lab as lab;
-pub use bellwether_node::{self as node, config};
-pub use bellwether_server::{api, serve, web};
+pub use bellwether_node::config;
+pub use bellwether_server::serve;
+
+/// The client protocols.
+pub mod api {
+    pub use bellwether_server::protocols::{Protocols, while_opening};
+
+    pub mod etcd {
+        pub use bellwether_api::limits::MAX_TXN_OPS;
+        pub use bellwether_etcd::{Direct, Refused, refused_over_json, services};
+        pub use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
+    }
+
+    pub mod http {
+        pub use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+        pub use bellwether_http::*;
+    }
+
+    pub mod surfaces {
+        pub use bellwether_api::terms::{Call, Life, Limit, Right, Terms};
+        pub use bellwether_etcd::calls::{
+            JSON_PREFIX, OLD_JSON_PREFIX, call_of, find_json, has_socket, name_call,
+        };
+        pub use bellwether_http::routes::*;
+        pub use bellwether_server::routes::{CALLS, find_call, life, unknown_call};
+    }
+}
+
+/// The node's counters and histograms.
+pub mod metrics {
+    pub use bellwether_base::metrics::*;
+
+    pub mod etcd {
+        pub use bellwether_base::metrics::{PeerMetrics, Pending};
+        pub use bellwether_etcd::metrics::{CallLabels, CallMetrics, CallTable, EtcdMetrics};
+    }
+}
+
+/// A member of a cluster.
+pub mod node {
+    pub use bellwether_etcd::takeover::{EtcdMember, StoppedEtcd, take_over};
+    pub use bellwether_node::*;
+}
+
+/// Our protobuf messages, and etcd's.
+pub mod proto {
+    pub use bellwether_base::proto::*;
+    pub use bellwether_etcd_api::*;
+}

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use clap::{Args, Command, ValueEnum};
 
-use super::{Failure, etcd, output};
-use crate::api::surfaces::{CALLS, HTTP, Life, Limit, Right, Terms};
+use super::{Failure, output};
+use bellwether_api::terms::{Life, Limit, Right, Terms};
+use bellwether_http::routes::HTTP;
 use bellwether_node::config::Settings;
+use bellwether_server::routes::CALLS;
 
 const MIB: u32 = 1 << 20;
 const MS_PER_SECOND: u32 = 1000;
@@ -38,7 +40,7 @@ impl Page {
         match self {
             Page::Configuration => configuration(),
             Page::Surfaces => surfaces(),
-            Page::EtcdFlags => etcd::table::markdown(),
+            Page::EtcdFlags => bellwether_etcd::flags::table::markdown(),
         }
     }
 }

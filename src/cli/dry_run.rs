@@ -9,7 +9,7 @@ use bellwether_node::Node;
 use bellwether_node::config::Config;
 
 pub fn describe(config: &Config) -> Result<(), Failure> {
-    crate::serve::check_files(config).map_err(|error| Failure::error(format!("{error:#}")))?;
+    bellwether_server::serve::check_files(config).map_err(|error| Failure::error(format!("{error:#}")))?;
 
     let (name, dir) = (&config.name, config.data_dir.display());
     let is_member = match OverlayDisk::open(&config.data_dir, &std::env::temp_dir()) {

@@ -5,7 +5,8 @@ use std::path::Path;
 use super::{Failure, cannot, output};
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::workers::Workers;
-use bellwether_node::{EtcdMember, Restored, StoppedEtcd};
+use bellwether_etcd::takeover::{EtcdMember, StoppedEtcd};
+use bellwether_node::Restored;
 
 pub fn describe(dir: &Path) -> Result<(), Failure> {
     let disk = OverlayDisk::of_etcd(dir, &std::env::temp_dir()).map_err(cannot("read", dir))?;

@@ -30,7 +30,7 @@ use serde_json::value::RawValue;
 pub use self::losses::Losses;
 use self::nested::{Lines, Nested, Style};
 use super::Failure;
-use crate::api::surfaces::params::MAX_ROWS;
+use bellwether_http::routes::params::MAX_ROWS;
 
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
 /// are as few pages as possible.

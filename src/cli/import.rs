@@ -21,8 +21,8 @@ use super::endpoints::{self, Access, Call, Endpoints, Identity};
 use super::formats::{Entry, FileFormat, PAGE_ROWS};
 use super::output::shell;
 use super::{Exit, Failure, output};
-use crate::api::etcd::MAX_TXN_OPS;
-use crate::api::http::MAX_VALUE_BYTES;
+use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_api::limits::MAX_VALUE_BYTES;
 
 /// The batches that are on their way at once. Each has at most one value of the largest size, or several smaller
 /// ones.

@@ -8,12 +8,12 @@ use super::endpoints::{self, Call};
 use super::target::Target;
 use super::up::control::SOCKET;
 use super::{Failure, cannot, output};
-use crate::lab::cluster::Cluster;
-use crate::lab::lessons::{self, Act, Expect, Lesson, LessonStep};
-use crate::lab::player::Player;
-use crate::lab::record::Recording;
-use crate::lab::workload::Workload;
-use crate::web;
+use bellwether_http::web;
+use bellwether_lab::cluster::Cluster;
+use bellwether_lab::lessons::{self, Act, Expect, Lesson, LessonStep};
+use bellwether_lab::player::Player;
+use bellwether_lab::record::Recording;
+use bellwether_lab::workload::Workload;
 
 const NODES: u16 = 3;
 

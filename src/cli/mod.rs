@@ -1,7 +1,7 @@
 //! The command line: one file per subcommand, and the parts that they share.
 //!
 //! `main` parses a [`Cli`] and calls [`Cli::run`]. A subcommand does its work and returns a [`Failure`],
-//! which has an exit code. All output goes through `output`. `serve` calls `crate::serve`. Commands for keys,
+//! which has an exit code. All output goes through `output`. `serve` calls `bellwether_server::serve`. Commands for keys,
 //! leases, users and members speak HTTP through `bellwether_client`. `up` runs `serve` as child processes, and
 //! `node` talks to a running `up`. `bench` uses `bellwether_load`. No subcommand decides anything about
 //! replication.

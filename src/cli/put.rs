@@ -8,7 +8,8 @@ use super::endpoints::{self, Call, Endpoints, WriteArgs};
 use super::formats::json;
 use super::get::aside;
 use super::{Failure, complete};
-use crate::api::http::{MAX_VALUE_BYTES, without_mark};
+use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_http::without_mark;
 
 /// Limit of the bytes that are read from standard input. It is far above what a server accepts, so users see
 /// the server's answer with its real limit.

@@ -1,4 +1,4 @@
-//! `bellwether serve`: prepares settings, logging and the runtime. `crate::serve` does the rest.
+//! `bellwether serve`: prepares settings, logging and the runtime. `bellwether_server::serve` does the rest.
 
 use std::io::Read;
 use std::net::IpAddr;
@@ -68,10 +68,10 @@ impl Serve {
         if self.exit_with_stdin {
             watch_stdin()?;
         }
-        // The runtime of the core. `crate::serve` starts the serving threads (`bellwether_base::env::threads`).
+        // The runtime of the core. `bellwether_server::serve` starts the serving threads (`bellwether_base::env::threads`).
         let runtime = endpoints::runtime()?;
         // A separate task, because waking the future inside `block_on` costs a system call.
-        let serving = runtime.spawn(crate::serve::run(config));
+        let serving = runtime.spawn(bellwether_server::serve::run(config));
         let outcome = runtime.block_on(serving);
         runtime.shutdown_background();
         let outcome = outcome.map_err(|error| Failure::error(format!("this node stopped: {error}")))?;

@@ -18,7 +18,7 @@ use super::get::aside;
 use super::output::{self, Format, FormatArgs, shell};
 use super::put::read_stdin;
 use super::{Exit, Failure, cannot, formats};
-use crate::api::http::without_mark;
+use bellwether_http::without_mark;
 
 const EXAMPLES: &str = "\
 Examples:

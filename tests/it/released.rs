@@ -11,6 +11,7 @@
 //! A later version never changes these files. For a new release, add its commit to [`COMMITS`], and its files.
 
 pub mod data;
+mod paths;
 mod surface;
 
 use std::path::{Path, PathBuf};

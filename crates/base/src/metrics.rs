@@ -1,18 +1,18 @@
 //! The node's counters and histograms, with names for Prometheus. This module depends on no other, so every
-//! module may count. [`etcd`] has the metrics that etcd's dashboards need.
+//! module may count.
 
-pub mod etcd;
+mod peers;
 pub mod quantile;
 mod traffic;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use etcd::EtcdMetrics;
+pub use peers::{PeerMetrics, Peers};
 pub use traffic::{Counted, Traffic};
 
 /// The labels of a histogram of answered requests. Routes are patterns instead of paths, so that clients
@@ -66,7 +66,59 @@ pub struct Metrics {
     pub watch_events: Counter,
     /// The time at which the first certificate in each file expires, in seconds since 1970.
     pub certificate_ends: Family<CertificateLabels, Gauge>,
-    pub etcd: EtcdMetrics,
+    pub counts: Counts,
+    pub peers: Peers,
+}
+
+/// Counts of what the node does.
+#[derive(Default)]
+pub struct Counts {
+    pub puts: Counter,
+    pub deletes: Counter,
+    pub txns: Counter,
+    pub ranges: Counter,
+    pub leases_granted: Counter,
+    pub leases_revoked: Counter,
+    pub leases_renewed: Counter,
+    pub leases_expired: Counter,
+    /// Rows of old versions that compaction has removed from the table.
+    pub compacted_rows: Counter,
+    pub proposals_pending: Gauge,
+    pub proposals_failed: Counter,
+    pub slow_applies: Counter,
+    pub slow_read_indexes: Counter,
+    pub failed_read_indexes: Counter,
+    /// Snapshots from other members that replace this node's data at the moment.
+    pub snapshots_installing: Gauge,
+    pub defrags_running: Gauge,
+    pub promoted_learners: Gauge,
+    pub health_successes: Gauge,
+    pub health_failures: Gauge,
+    /// Events that are kept because some watchers have not received them yet.
+    pub pending_events: Gauge,
+    /// Bytes of connections with clients, in any protocol.
+    pub clients: Traffic,
+}
+
+/// Counts a write, or other work, as pending until it is dropped.
+pub struct Pending<'a>(&'a Gauge);
+
+impl<'a> Pending<'a> {
+    pub fn new(gauge: &'a Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+/// Converts a number to a gauge. Indexes and revisions stay far below `i64::MAX`.
+pub fn as_gauge(value: u64) -> ConstGauge {
+    ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
 impl Metrics {
@@ -85,7 +137,7 @@ impl Metrics {
     }
 }
 
-fn request_histogram() -> Histogram {
+pub fn request_histogram() -> Histogram {
     // From 50 microseconds (a read from memory) to 52 seconds (the longest wait that a client may ask for).
     Histogram::new(exponential_buckets(0.000_05, 4.0, 11))
 }
@@ -112,14 +164,14 @@ impl Default for Metrics {
             slow_watchers: Gauge::default(),
             watch_events: Counter::default(),
             certificate_ends: Family::default(),
-            etcd: EtcdMetrics::default(),
+            counts: Counts::default(),
+            peers: Peers::default(),
         }
     }
 }
 
 impl Metrics {
     pub fn register(&self, registry: &mut Registry) {
-        self.register_as_etcd(registry);
         let registry = registry.sub_registry_with_prefix("bellwether");
         registry.register_with_unit(
             "log_fsync_duration",

@@ -26,10 +26,6 @@ mod bellwether {
     }
 }
 
-pub use bellwether_etcd_api::{
-    ETCD_DESCRIPTORS, authpb, etcdserverpb, health, mvccpb, v3electionpb, v3lockpb,
-};
-
 pub use bellwether::data::v1 as data;
 pub use bellwether::log::v1 as log;
 pub use bellwether::peer::v1 as peer;
@@ -71,6 +67,16 @@ impl log::Comparison {
             Self::Greater => ordering.is_gt(),
             Self::Less => ordering.is_lt(),
             Self::NotEqual => ordering.is_ne(),
+        }
+    }
+}
+
+impl log::AlarmKind {
+    /// The name under which operators know the alarm.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoSpace => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
         }
     }
 }

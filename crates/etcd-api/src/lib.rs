@@ -24,3 +24,8 @@ pub mod health {
 
 /// All packages, as a `FileDescriptorSet`.
 pub const ETCD_DESCRIPTORS: &[u8] = include_bytes!("../proto/generated/etcd.descriptors");
+
+/// The version of etcd whose interface this is.
+pub const ETCD_VERSION: &str = "3.7.3";
+/// The cluster version that members of this etcd version report.
+pub const ETCD_CLUSTER_VERSION: &str = "3.7.0";

@@ -33,6 +33,8 @@ mod peers;
 mod reads;
 mod retry;
 pub mod session;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod upkeep;
 mod writes;
 
@@ -71,7 +73,7 @@ pub use self::health::{Alarm, Exit};
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::restore::found_with;
 pub use self::membership::survivors::Survivor;
-pub use self::membership::takeover::{EtcdMember, StoppedEtcd, take_over};
+pub use self::membership::takeover;
 pub use self::narrate::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::peers::still_opening;
 pub use self::session::{Caller, Leadership, Session, Status};

@@ -172,7 +172,7 @@ impl Reads {
     async fn wait_for_read_index(&self, deadline: Instant) -> Result<u64> {
         let cluster = self.cluster()?;
         let timed_out = |why: &str| {
-            self.metrics.etcd.slow_read_indexes.inc();
+            self.metrics.counts.slow_read_indexes.inc();
             Error::ReadTimeout { why: why.to_owned() }
         };
         let read = match tokio::time::timeout_at(deadline, cluster.read_index()).await {
@@ -184,7 +184,7 @@ impl Reads {
             Err(_) => Err(timed_out("no quorum confirmed the leader in time")),
         };
         let ReadIndex { index, lease_clock_ms } = read.inspect_err(|_| {
-            self.metrics.etcd.failed_read_indexes.inc();
+            self.metrics.counts.failed_read_indexes.inc();
         })?;
         let mut applied = cluster.consensus.watch_applied();
         let reached = applied.wait_for(|applied| applied.is_some_and(|at| at.index >= index));

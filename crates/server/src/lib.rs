@@ -1,10 +1,7 @@
-//! The services of a cluster's member, around the node in `crates/core`.
-//!
-//! A request moves in one direction, `server → api → node`. See ARCHITECTURE.md.
+//! The server.
 
-pub mod api;
+mod application;
+pub mod protocols;
+pub mod routes;
 pub mod serve;
-pub mod server;
-pub mod web;
-
-use bellwether_lab as lab;
+pub mod transport;

@@ -9,36 +9,32 @@
 
 mod credentials;
 
-use std::future::{Future, pending, ready};
+use std::future::{Future, pending};
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ::http::{Request, Response};
-use axum::body::Body;
 use futures::FutureExt;
-use futures::future::{BoxFuture, Either};
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
-use tower::ServiceExt;
 
-use crate::api::{self, Protocols, etcd, http, surfaces};
-use crate::server::{self, Application, Door, DoorSecurity, Entrance, Life, Limits, ReplyBody, RequestBody};
-use bellwether_base::env::net::{Audience, Listener, Remote, bind_file};
+use crate::application::{Everything, Probes, Services};
+use crate::transport::{self, Door, DoorSecurity, Entrance};
+use bellwether_api::limits::{Limits, PROBE_CONNECTIONS, RESERVED_CONNECTIONS};
+use bellwether_base::env::net::{Audience, Listener, bind_file};
 use bellwether_base::env::threads::run_on;
 use bellwether_base::env::{Security, World, open_files, process};
 use bellwether_base::metrics::Metrics;
+use bellwether_etcd::takeover::take_over;
 use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
-use bellwether_node::{Exit, Node, still_opening, take_over};
+use bellwether_node::{Exit, Node};
 
 pub use self::credentials::check_files;
-
-/// The route of messages between members. All other paths are for clients.
-const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
 
 /// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
 /// each opened twice), the table, a snapshot, connections to peers, and room for more segments.
@@ -74,8 +70,8 @@ pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
 /// without free files cannot create its next log segment and must stop.
 fn fit_connections(config: &mut Config) {
     let limit = open_files::raise_limit();
-    let probes = config.listeners.probes.len() * server::PROBE_CONNECTIONS;
-    let kept = FILES_KEPT + server::RESERVED_CONNECTIONS + probes;
+    let probes = config.listeners.probes.len() * PROBE_CONNECTIONS;
+    let kept = FILES_KEPT + RESERVED_CONNECTIONS + probes;
     let spare = limit.saturating_sub(kept).max(MIN_CONNECTIONS);
     if spare < config.max_connections {
         tracing::warn!(
@@ -111,107 +107,6 @@ pub async fn run_in(config: Config, world: World, stop: impl Future<Output = ()>
             End::Stopped => return Ok(()),
             End::StartAfresh => tracing::info!("Starting again"),
         }
-    }
-}
-
-/// The protocols of the node.
-struct Services {
-    clients: Protocols,
-    members: axum::Router,
-}
-
-impl Services {
-    fn of(node: &Node) -> Self {
-        let peers =
-            node.peer_service().map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
-        let members = axum::Router::new()
-            .route_service(PEER_ROUTE, peers)
-            .layer(axum::middleware::map_request(surfaces::name_call));
-        Self { clients: Protocols::new(node), members }
-    }
-}
-
-/// The application of all addresses for clients or members. Its services exist once the node has read its data.
-struct Everything(Arc<OnceLock<Services>>);
-
-impl Application for Everything {
-    fn answer<B: RequestBody>(
-        &self,
-        mut request: Request<B>,
-        remote: &Arc<Remote>,
-    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        if remote.audience == Audience::Members && !surfaces::is_on_peer_port(request.uri().path()) {
-            return Either::Right(Either::Left(ready(http::only_members().map(ReplyBody::from))));
-        }
-        let Some(Services { clients, .. }) = self.0.get() else {
-            let opening = api::while_opening(&request).map(ReplyBody::from);
-            return Either::Right(Either::Left(ready(opening)));
-        };
-        clients.note_remote(&mut request, remote);
-        let Protocols { router, keys, kv, .. } = clients;
-        if let Some(refused) = clients.refuse_page(&request) {
-            Either::Right(Either::Left(ready(refused.map(ReplyBody::from))))
-        } else if http::Api::is_for_a_key(&request) {
-            let reply = keys.clone().dispatch(request);
-            Either::Left(Either::Left(reply.map(|reply| reply.map(ReplyBody::from))))
-        } else if etcd::Direct::takes(&request) {
-            Either::Left(Either::Right(kv.clone().dispatch(request)))
-        } else {
-            Either::Right(Either::Right(router.answer(request, remote)))
-        }
-    }
-
-    fn life(&self, path: &str) -> Life {
-        surfaces::life(path)
-    }
-
-    fn has_socket(&self, path: &str) -> bool {
-        surfaces::has_socket(path)
-    }
-
-    fn answer_member<B: RequestBody>(
-        &self,
-        request: Request<B>,
-        remote: &Arc<Remote>,
-    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        match self.0.get() {
-            Some(services) => Either::Left(services.members.answer(request, remote)),
-            None => Either::Right(ready(still_opening().into_http::<Body>().map(ReplyBody::from))),
-        }
-    }
-}
-
-/// The application of `LISTEN_METRICS_URLS`: only health checks and metrics.
-struct Probes(Arc<OnceLock<Services>>);
-
-impl Application for Probes {
-    fn answer<B: RequestBody>(
-        &self,
-        mut request: Request<B>,
-        remote: &Arc<Remote>,
-    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        let refused = match self.0.get() {
-            _ if !surfaces::is_probe(request.uri().path()) => http::only_probes(),
-            None => api::while_opening(&request),
-            Some(Services { clients, .. }) => {
-                clients.note_remote(&mut request, remote);
-                let reply = clients.keys.clone().dispatch(request);
-                return Either::Left(reply.map(|reply| reply.map(ReplyBody::from)));
-            }
-        };
-        Either::Right(ready(refused.map(ReplyBody::from)))
-    }
-
-    fn life(&self, _path: &str) -> Life {
-        Life::Bounded
-    }
-
-    fn answer_member<B: RequestBody>(
-        &self,
-        _request: Request<B>,
-        _remote: &Arc<Remote>,
-    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        ready(http::only_probes().map(ReplyBody::from))
     }
 }
 
@@ -263,7 +158,7 @@ impl Ports {
             // The sender was dropped or has sent, which both mean that the server must close.
             let _ = closed.await;
         };
-        let serving = server::serve(
+        let serving = transport::serve(
             entrances,
             Everything(services.clone()),
             Limits::from(&config),
@@ -275,7 +170,7 @@ impl Ports {
         let serving = AbortOnDropHandle::new(accepting.spawn(serving));
         let mut probed = Vec::new();
         for url in probes {
-            let serving = server::serve(
+            let serving = transport::serve(
                 vec![listen(world, accepting, url, "LISTEN_METRICS_URLS").await?.into()],
                 Probes(services.clone()),
                 Limits::for_probes(),

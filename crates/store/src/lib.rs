@@ -113,7 +113,7 @@ use apply::Applying;
 use bellwether_base::env::workers::Worker;
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::metrics::Metrics;
-use bellwether_base::metrics::etcd::Pending;
+use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
 use bellwether_base::types::{LogId, LogIndex, Revision};
 use state::{SharedStore, StoreState};
@@ -233,13 +233,13 @@ impl Store {
         let took = started.elapsed();
         shared.metrics.apply_seconds.observe(took.as_secs_f64());
         if took > SLOW_APPLY {
-            shared.metrics.etcd.slow_applies.inc();
+            shared.metrics.counts.slow_applies.inc();
         }
         Ok(reply)
     }
 
     fn count(&self, command: &Command) {
-        let metrics = &self.inner.shared.metrics.etcd;
+        let metrics = &self.inner.shared.metrics.counts;
         match &command.op {
             Some(Op::Put(_) | Op::Increment(_)) => metrics.puts.inc(),
             Some(Op::Delete(_)) => metrics.deletes.inc(),
@@ -510,7 +510,7 @@ impl Store {
     /// Replaces the whole state, which is durable when this function returns. Apply no entries
     /// meanwhile: they would be replaced too.
     pub async fn install(&self, snapshot: ReceivedSnapshot) -> io::Result<()> {
-        let _installing = Pending::new(&self.inner.shared.metrics.etcd.snapshots_installing);
+        let _installing = Pending::new(&self.inner.shared.metrics.counts.snapshots_installing);
         self.ask_worker(|done| Job::Install(snapshot, done)).await
     }
 }

@@ -3,11 +3,11 @@
 use crate::{KeyValue, RangeResult, Reply};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::{AlarmKind, Unauthorized};
-use bellwether_base::proto::mvccpb;
 use bellwether_base::proto::peer::refusal::Why;
 use bellwether_base::proto::peer::reply::Result as Kind;
 use bellwether_base::proto::peer::{self as pb, Done};
 use bellwether_base::types::Revision;
+use bellwether_etcd_api::mvccpb;
 
 impl From<Reply> for pb::Reply {
     fn from(reply: Reply) -> Self {

@@ -181,7 +181,7 @@ impl Flusher {
         self.new_rows += entries.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
         let view = Arc::new(self.table.view()?);
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
-        self.shared.metrics.etcd.compacted_rows.inc_by(swept.len() as u64);
+        self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);
         self.show(view, entries, swept);
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();

@@ -11,8 +11,8 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{Entry, Failure, yaml};
-use crate::api::http::MAX_KEY_BYTES;
 use crate::cli::output;
+use bellwether_api::limits::MAX_KEY_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {

@@ -17,14 +17,14 @@ use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 use tokio::time::MissedTickBehavior;
 
-use crate::api::etcd::MAX_TXN_OPS;
 use crate::cli::bench::addresses;
 use crate::cli::command::Signals;
 use crate::cli::endpoints::{Access, Call, until_end};
 use crate::cli::{Failure, output};
-use bellwether_base::proto::etcdserverpb::*;
-use bellwether_base::proto::mvccpb::event::EventType;
-use bellwether_base::proto::mvccpb::{Event, KeyValue};
+use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_etcd_api::etcdserverpb::*;
+use bellwether_etcd_api::mvccpb::event::EventType;
+use bellwether_etcd_api::mvccpb::{Event, KeyValue};
 use bellwether_node::session::ops::KeyRange;
 
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";

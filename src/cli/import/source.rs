@@ -10,9 +10,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
-use crate::api::http::{MAX_KEY_BYTES, MAX_VALUE_BYTES, without_mark};
 use crate::cli::Failure;
 use crate::cli::formats::{self, Entry, FileFormat};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_http::without_mark;
 
 pub struct Source {
     /// The name of the file in errors.

@@ -15,9 +15,9 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
 
-use crate::api::http::without_mark;
 use crate::cli::target::directory_of;
 use crate::cli::{Exit, Failure, formats};
+use bellwether_http::without_mark;
 
 type Shown = minijinja::Value;
 

@@ -20,8 +20,8 @@ use super::narrate::{Hints, Terminal, what_to_try};
 use super::plan::{NodeSpec, Plan};
 use super::watch::{self, Leads};
 use crate::cli::Failure;
-use crate::lab::Laboratory;
 use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
+use bellwether_lab::Laboratory;
 
 /// How long a start or a restart waits for the node. Without a majority it will not be ready.
 const READY_WITHIN: Duration = Duration::from_secs(10);

@@ -267,7 +267,7 @@ impl Members {
                 majority_answers(consensus, Some(member.id), None).await?;
                 let promoted = consensus.change_voters(Some(member.id), None).await;
                 if promoted.is_ok() {
-                    self.metrics.etcd.promoted_learners.inc();
+                    self.metrics.counts.promoted_learners.inc();
                 }
                 (member.id, promoted)
             }

@@ -94,14 +94,14 @@ impl Session {
         options: ReadOptions,
     ) -> Result<Option<KeyValue>> {
         self.readable(options).await?;
-        self.metrics().etcd.ranges.inc();
+        self.metrics().counts.ranges.inc();
         self.look(Ask::ReadKey(key), at, |store| store.get(key, at))
     }
 
     /// Starts a read of a range at one revision. The rows are then read in steps.
     pub async fn range(&self, query: RangeQuery, options: ReadOptions) -> Result<RangeRead> {
         self.readable(options).await?;
-        self.metrics().etcd.ranges.inc();
+        self.metrics().counts.ranges.inc();
         let (at, range) = (query.at, query.range.clone());
         self.look(Ask::Read(&range), at, |store| store.begin_range(query))
     }
@@ -117,7 +117,7 @@ impl Session {
     /// Reads the versions of one key, newest first.
     pub async fn history(&self, key: &[u8], query: HistoryQuery, options: ReadOptions) -> Result<KeyHistory> {
         self.readable(options).await?;
-        self.metrics().etcd.ranges.inc();
+        self.metrics().counts.ranges.inc();
         let HistoryQuery { mut before, limit } = query;
         let (limit, mut bytes) = (limit.max(1), 0);
         let mut history = KeyHistory::default();

@@ -8,7 +8,7 @@ use crate::peers::Running;
 use crate::writes::formats::LogFormats;
 use bellwether_base::env::threads;
 use bellwether_base::error::{Error, Result};
-use bellwether_base::metrics::etcd::Pending;
+use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
 use bellwether_store::{Ask, KeysHash};
@@ -86,7 +86,7 @@ impl Session {
     /// itself after large deletions.
     pub async fn shrink(&self) -> Result<()> {
         let node = self.authorize(Ask::Root)?;
-        let _running = Pending::new(&node.metrics.etcd.defrags_running);
+        let _running = Pending::new(&node.metrics.counts.defrags_running);
         node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
     }
 

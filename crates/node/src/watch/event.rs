@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use prost::Message;
 
-use bellwether_base::proto::mvccpb::{Event, KeyValue, event::EventType};
 use bellwether_base::types::Revision;
+use bellwether_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 use bellwether_store::Change;
 
 /// One change of one key, as an encoded `mvccpb.Event`.

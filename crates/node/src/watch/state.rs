@@ -286,7 +286,7 @@ impl WatchState {
 
     fn note_pending(&self) {
         let pending = i64::try_from(self.window.events()).unwrap_or(i64::MAX);
-        self.metrics.etcd.pending_events.set(pending);
+        self.metrics.counts.pending_events.set(pending);
     }
 
     fn set_slow(&mut self, number: usize, slow: bool) {

@@ -25,7 +25,7 @@ use crate::health::{Health, not_leader};
 use crate::retry::once_led;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
-use bellwether_base::metrics::Metrics;
+use bellwether_base::metrics::{Metrics, Pending};
 use bellwether_base::proto::log::precondition::Is;
 use bellwether_base::proto::log::{Caller, Command, caller, command};
 use bellwether_base::types::{Ack, LogId, MemberName, Role};
@@ -123,10 +123,10 @@ impl Writes {
     }
 
     async fn replicate(&self, request: WriteRequest) -> Result<WritesDone> {
-        let _pending = self.metrics.etcd.pending();
+        let _pending = Pending::new(&self.metrics.counts.proposals_pending);
         let done = self.wait_for_answer(request).await;
         if done.is_err() {
-            self.metrics.etcd.proposals_failed.inc();
+            self.metrics.counts.proposals_failed.inc();
         }
         done
     }

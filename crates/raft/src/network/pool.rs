@@ -20,7 +20,7 @@ use tonic::Status;
 use bellwether_base::env::Net;
 use bellwether_base::env::random::rng;
 use bellwether_base::metrics::Metrics;
-use bellwether_base::metrics::etcd::PeerMetrics;
+use bellwether_base::metrics::PeerMetrics;
 use bellwether_base::proto::peer::Header;
 use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
 
@@ -483,7 +483,7 @@ impl PeerPool {
                 silent: AtomicBool::new(false),
                 renewals: AtomicU64::new(0),
                 link: self.faults.link(&member.name),
-                metrics: self.metrics.etcd.peer(id.to_string()),
+                metrics: self.metrics.peers.member(id.to_string()),
                 sent: Sent::default(),
                 events: self.events.clone(),
                 restrictions: self.restrictions.clone(),

@@ -23,8 +23,8 @@ use crate::users::Users;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
 use bellwether_base::proto::log;
-use bellwether_base::proto::mvccpb::KeyValue;
 use bellwether_base::types::{LogId, Revision};
+use bellwether_etcd_api::mvccpb::KeyValue;
 
 /// The number of bytes that are read at once to compute the hash.
 const HASH_STEP: usize = 1 << 20;

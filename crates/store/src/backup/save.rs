@@ -17,8 +17,8 @@ use crate::row::{RowId, RowRef};
 use crate::table::{RowsRange, View, redb_error};
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
-use bellwether_base::proto::mvccpb::KeyValue;
 use bellwether_base::types::Revision;
+use bellwether_etcd_api::mvccpb::KeyValue;
 
 /// The table as of its last flush, while writes go on. All backups from the same source have the
 /// same bytes.

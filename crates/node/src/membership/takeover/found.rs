@@ -13,52 +13,63 @@ use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::membership::directory::Directory;
 use crate::membership::identity::{Identity, Membership, Origin};
-use crate::membership::invalid;
-use bellwether_base::env::World;
-use bellwether_base::proto::log::{EtcdData, VoterSet};
-use bellwether_base::types::{ClusterId, LogId, MemberId};
+use crate::writes::formats::format_of;
+use bellwether_base::proto::log::{Command, CommandBatch, EtcdData, VoterSet};
+use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId};
+use bellwether_bolt::ReadAt;
 use bellwether_raft::types::{Aim, Member, encode_member};
-use bellwether_store::Restored;
+use bellwether_store::{BackupFile, Restored};
 use bellwether_wal::{Entry, EntryKind, Log};
 
-use super::commands;
-use super::stopped::StoppedEtcd;
+use super::Takeover;
 
 /// The membership is the first entry, as in every cluster.
 const FIRST: LogId = LogId { term: 0, index: 0 };
 
-pub async fn found(
-    config: &Config,
-    world: &World,
-    directory: Directory,
-    etcd: StoppedEtcd,
-) -> io::Result<()> {
-    let (began, disk) = (Instant::now(), &world.disk);
-    let data = directory.identity.etcd.clone().ok_or_else(|| invalid("there is no etcd to take over"))?;
-    let membership = membership(config, &directory.identity, &data);
-    let entries = commands::entries(&etcd, world.clock.now_ms())?;
-    let (later, backup) = (entries.len(), etcd.backup()?);
-    let filling = directory.fill(disk.as_ref())?;
-    let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
-    let restore = move || backup.restore(&to, &workers, bytes, 0);
-    let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
-    let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::default())?;
-    let first = Entry { id: FIRST, kind: EntryKind::Membership, payload: membership };
-    for entry in std::iter::once(first).chain(entries) {
-        log.append(vec![entry], Box::new(drop))?;
+impl Takeover<'_> {
+    /// Founds the cluster with the state in `backup`, followed by the commands that only the predecessor's log had.
+    pub async fn found<R: ReadAt + Send + Sync + 'static>(
+        self,
+        data: EtcdData,
+        backup: BackupFile<R>,
+        commands: Vec<Command>,
+    ) -> io::Result<()> {
+        let Self { config, world, mut directory } = self;
+        let (began, disk, later) = (Instant::now(), &world.disk, commands.len());
+        let membership = membership(config, &directory.identity, &data);
+        directory.identity.etcd = Some(data.clone());
+
+        let filling = directory.fill(disk.as_ref())?;
+        let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
+        let restore = move || backup.restore(&to, &workers, bytes, 0);
+        let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
+
+        let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::default())?;
+        let first = Entry { id: FIRST, kind: EntryKind::Membership, payload: membership };
+        let entries = (1..).zip(commands).map(|(index, command)| entry(index, command, world.clock.now_ms()));
+        for entry in std::iter::once(first).chain(entries) {
+            log.append(vec![entry], Box::new(drop))?;
+        }
+        // The table has this entry. Without it, a member that joins receives the table.
+        log.purge(FIRST).await?;
+        log.flush().await?;
+
+        let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
+        filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Joined })?;
+        tracing::info!(
+            "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
+            began.elapsed().as_secs_f64()
+        );
+        Ok(())
     }
-    // The table has this entry. Without it, a member that joins receives the table.
-    log.purge(FIRST).await?;
-    log.flush().await?;
-    let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
-    filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Joined })?;
-    tracing::info!(
-        "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
-        began.elapsed().as_secs_f64()
-    );
-    Ok(())
+}
+
+/// An entry after the founding entry. `time_ms` is the present time, because the predecessor did not log any.
+fn entry(index: LogIndex, command: Command, time_ms: u64) -> Entry {
+    let commands = vec![command];
+    let batch = CommandBatch { format: format_of(&commands), time_ms, commands, lease_clock_ms: 0 };
+    Entry { id: LogId { term: 0, index }, kind: EntryKind::Batch, payload: batch.encode_to_vec().into() }
 }
 
 /// The first membership: this node votes alone.

@@ -17,8 +17,8 @@ use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::proto::log::{
     Command, CommandBatch, Compact, Delete, Put, Txn, TxnOp, command::Op, txn_op,
 };
-use bellwether_base::proto::mvccpb::{Event, event::EventType};
 use bellwether_base::types::LogId;
+use bellwether_etcd_api::mvccpb::{Event, event::EventType};
 use bellwether_store::KeyRange;
 
 impl Default for Limits {

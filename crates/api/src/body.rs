@@ -1,0 +1,72 @@
+//! The bodies of requests and replies, as the transport and the protocols pass them to each other.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::BoxError;
+use axum::body::{Body, Bytes, HttpBody};
+use http::HeaderMap;
+use hyper::body::{Frame, SizeHint};
+
+/// A body that comes directly from a client, or that a router has boxed.
+pub trait RequestBody: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static {}
+impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static> RequestBody for B {}
+
+/// Marks a request whose body has one part for each message of a WebSocket. The body ends only with the
+/// socket, so the reply must begin earlier.
+#[derive(Clone, Copy)]
+pub struct FromSocket;
+
+/// The body of an application's answer.
+pub enum ReplyBody {
+    /// One message, followed by trailers: the reply to a unary call, which needs no memory on the heap.
+    Message { message: Option<Bytes>, trailers: Option<HeaderMap> },
+    /// A long reply that is sent while it is made. It may take as long as the client reads it.
+    Transfer(Body),
+    /// Any other body.
+    Body(Body),
+}
+
+impl ReplyBody {
+    pub fn message(message: Bytes, trailers: HeaderMap) -> Self {
+        Self::Message { message: Some(message), trailers: Some(trailers) }
+    }
+}
+
+impl From<Body> for ReplyBody {
+    fn from(body: Body) -> Self {
+        Self::Body(body)
+    }
+}
+
+impl HttpBody for ReplyBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        match self.get_mut() {
+            Self::Message { message, trailers } => {
+                let message = message.take().map(Frame::data);
+                Poll::Ready(message.or_else(|| trailers.take().map(Frame::trailers)).map(Ok))
+            }
+            Self::Transfer(body) | Self::Body(body) => Pin::new(body).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Message { message, trailers } => message.is_none() && trailers.is_none(),
+            Self::Transfer(body) | Self::Body(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Message { .. } => SizeHint::default(),
+            Self::Transfer(body) | Self::Body(body) => body.size_hint(),
+        }
+    }
+}

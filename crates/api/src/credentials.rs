@@ -1,0 +1,139 @@
+//! Finds out which user sent a request.
+//!
+//! `Authorization: Basic` carries a name and a password, `Authorization: Bearer` a token. etcd's clients send
+//! the token alone, in the header `token` or, through the JSON gateway, in `authorization`. If a request has
+//! none of these headers, the certificate of its connection may name the user.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::{Extensions, HeaderMap, HeaderName, header};
+
+use bellwether_base::env::net::Remote;
+use bellwether_base::error::Result;
+use bellwether_base::proto::log::Unauthorized;
+use bellwether_node::session::{Credentials, ReadOptions, Session};
+
+use crate::terms::Right;
+
+const TOKEN: HeaderName = HeaderName::from_static("token");
+const BASIC: &[u8] = b"Basic ";
+const BEARER: &[u8] = b"Bearer ";
+
+/// The credentials after the name of their scheme, which may be in any case (RFC 9110, section 11.1). `None`
+/// means another scheme.
+fn after<'a>(scheme: &[u8], sent: &'a [u8]) -> Option<&'a [u8]> {
+    let (name, rest) = sent.split_at_checked(scheme.len())?;
+    name.eq_ignore_ascii_case(scheme).then_some(rest)
+}
+
+/// The part of a request that precedes its body.
+#[derive(Clone, Copy)]
+pub struct Head<'a> {
+    pub headers: &'a HeaderMap,
+    /// Contain the connection's [`Remote`] while authentication is on. The JSON gateway passes on only its
+    /// address.
+    pub extensions: &'a Extensions,
+}
+
+impl<'a> Head<'a> {
+    pub fn of<T>(request: &'a tonic::Request<T>) -> Self {
+        Self { headers: request.metadata().as_ref(), extensions: request.extensions() }
+    }
+
+    fn remote(self) -> Option<&'a Arc<Remote>> {
+        self.extensions.get()
+    }
+
+    /// A token, or [`BASIC`] followed by an encoded name and password.
+    fn credentials(self) -> Option<&'a [u8]> {
+        let sent = self.headers.get(TOKEN).or_else(|| self.headers.get(header::AUTHORIZATION))?.as_bytes();
+        Some(after(BEARER, sent).unwrap_or(sent))
+    }
+}
+
+/// A head that outlives its request.
+pub struct KeptHead {
+    pub headers: HeaderMap,
+    pub extensions: Extensions,
+}
+
+impl KeptHead {
+    pub fn of<T>(request: &tonic::Request<T>) -> Self {
+        let Head { headers, extensions } = Head::of(request);
+        Self { headers: headers.clone(), extensions: extensions.clone() }
+    }
+
+    pub fn head(&self) -> Head<'_> {
+        Head { headers: &self.headers, extensions: &self.extensions }
+    }
+}
+
+/// The session of the user who sent the request, if the user may make requests that need this right. A
+/// request that needs no right is answered even if its login has expired, because clients log in by such a
+/// request.
+pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result<Session> {
+    let session = session.on(head.remote());
+    if !session.asks_who() {
+        return Ok(session);
+    }
+    let session = match head.credentials().and_then(|sent| session.identified_before(sent)) {
+        Some(known) => known,
+        // On the heap, because otherwise each request would carry the state of a login.
+        None => match Box::pin(caller(&session, head)).await {
+            Err(_) if right == Right::None => session,
+            caller => caller?,
+        },
+    };
+    // The session judges which keys a user may read or write.
+    if matches!(right, Right::Root | Right::Member) && session.require_root().is_err() {
+        // This member may not have the newest users and permissions yet.
+        let newest = ReadOptions::newest(false, session.config().request_timeout);
+        Box::pin(session.readable(newest)).await?;
+        session.require_root()?;
+    }
+    Ok(session)
+}
+
+/// The session of the user whom the headers or the certificate name. Fails if they name no valid user.
+async fn caller(session: &Session, head: Head<'_>) -> Result<Session> {
+    let Some(sent) = head.credentials() else {
+        let certified = head.remote().and_then(|remote| remote.user.as_ref());
+        let caller = certified.map_or_else(|| session.clone(), |name| session.certified(name.clone()));
+        return caller.require_login().map(|()| caller);
+    };
+    if let Some(encoded) = after(BASIC, sent) {
+        let decoded = BASE64_STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+        let decoded = decoded.ok_or(Unauthorized::AuthenticationFailed)?;
+        let (name, password) = decoded.split_once(':').ok_or(Unauthorized::AuthenticationFailed)?;
+        return session.identified(Credentials::Password { name, password }).await;
+    }
+    let token = str::from_utf8(sent).map_err(|_| Unauthorized::InvalidToken)?;
+    session.identified(Credentials::Token(token)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_scheme_may_be_in_any_case() {
+        let extensions = Extensions::new();
+        for (sent, credentials) in [
+            ("Bearer abc", "abc"),
+            ("bearer abc", "abc"),
+            ("BEARER abc", "abc"),
+            ("abc", "abc"),
+            ("basic abc", "basic abc"),
+        ] {
+            let headers = HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static(sent))]);
+            let head = Head { headers: &headers, extensions: &extensions };
+            assert_eq!(head.credentials(), Some(credentials.as_bytes()), "{sent}");
+        }
+        assert_eq!(after(BASIC, b"basic abc"), Some(&b"abc"[..]));
+        assert_eq!(after(BASIC, b"abc"), None);
+    }
+}

@@ -1,0 +1,137 @@
+//! The limits for clients, each with its reason.
+
+use std::time::Duration;
+
+use bellwether_node::config::Config;
+
+/// The longest key in bytes, after percent-decoding. The limit allows keys that look like paths, and keeps an
+/// index of a million keys in memory.
+pub const MAX_KEY_BYTES: usize = 4096;
+/// The largest value in bytes. A log entry with such a value must fit into one peer message (4 MiB), with
+/// room for other writes.
+pub const MAX_VALUE_BYTES: usize = 1 << 20;
+/// The largest request body in bytes: a value and the white space around it.
+pub const MAX_BODY_BYTES: usize = MAX_VALUE_BYTES + MAX_VALUE_BYTES / 2;
+/// Limit of the comparisons in a transaction, and of the operations in a branch.
+pub const MAX_TXN_OPS: usize = 128;
+/// Seconds that a lease lives at least. etcd derives the same minimum from its default election timeout.
+pub const MIN_TTL_S: i64 = 2;
+/// Seconds that a lease may live at most, as in etcd: nearly three centuries.
+pub const MAX_TTL_S: i64 = 9_000_000_000;
+
+/// The default for servers without a configuration. A node takes `MAX_CONNECTIONS` from its settings.
+pub const MAX_CONNECTIONS: usize = 4096;
+/// Connections beyond the limit that are still served, so that members get through and clients get a 503
+/// instead of silence. If these are also taken, a new connection replaces the oldest one that is not a
+/// member's. With 1,000 unknown connections per second, each of them has an eighth of a second to identify
+/// itself, which is far more than a member needs.
+pub const RESERVED_CONNECTIONS: usize = 128;
+/// Connections to one address of `LISTEN_METRICS_URLS`. A supervisor and a few scrapers need one or two each.
+pub const PROBE_CONNECTIONS: usize = 64;
+/// The time until the first byte. A client that connects wants to send something, and ten seconds cover lost
+/// packets.
+pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for a whole request head, from its first byte.
+pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two requests on one connection. It is longer than the 60 s after which proxies commonly
+/// close their idle connections, so that the proxy closes first and never sends into a closing connection.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// The pause between two requests beyond the limit of connections. It is enough for busy clients, while idle
+/// clients make room for others.
+pub const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
+/// The time from a request's head to the last byte of its reply. It exceeds the longest wait that a client
+/// may ask for plus the time for a body, so only a client that does not read its reply reaches it. Transfers
+/// and endless replies have [`UNREAD_TIMEOUT`] instead.
+pub const REQUEST_LIFE: Duration = Duration::from_secs(120);
+/// The time for which a transfer or an endless reply may stay unread. A client that reads at all, however
+/// slowly, reads something in this time. A client that was stopped can connect again later.
+pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The size of a request head. A key of 4 KiB takes 12 KiB percent-encoded, and the rest is for headers.
+pub const MAX_HEADER_BYTES: usize = 64 * 1024;
+/// Limit of header fields in one head.
+pub const MAX_HEADERS: usize = 100;
+/// The time that a stopping server gives its current requests. It is below the 10 s after which container
+/// engines kill a process.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Unread bytes that one HTTP/2 stream may have in transit: one whole value.
+pub const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// Unread bytes that one HTTP/2 connection may have in transit: four whole values.
+pub const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The windows of another member are larger by this factor. A stream carries at most one window in each round
+/// trip, which is then 14 MB/s at 300 ms.
+pub const H2_MEMBER_WINDOW_FACTOR: u32 = 4;
+/// The size of an HTTP/2 frame, which is read as a whole. A leader's message with many writes then fits into
+/// one frame, instead of one frame for each 16 KiB.
+pub const H2_FRAME_BYTES: u32 = 256 << 10;
+/// Limit of concurrent requests, watches and waiting calls on one HTTP/2 connection. Clients put everything
+/// on one connection, and a request beyond the announced limit waits in the client without any error. So the
+/// limit is far higher than what clients open.
+pub const H2_MAX_STREAMS: u32 = 10_000;
+/// This many requests beyond the limit are accepted, and get an error that there are too many.
+pub const H2_REFUSED_STREAMS: u32 = 1_000;
+/// An idle HTTP/2 connection gets a ping this often ...
+pub const H2_PING_INTERVAL: Duration = Duration::from_secs(10);
+/// ... and is closed if the answer takes longer than this.
+pub const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The limits of one server. The defaults are the constants above.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    pub max_connections: usize,
+    pub reserved_connections: usize,
+    pub first_byte_timeout: Duration,
+    pub header_read_timeout: Duration,
+    pub idle_timeout: Duration,
+    pub idle_timeout_when_full: Duration,
+    pub request_life: Duration,
+    pub unread_timeout: Duration,
+    pub max_header_bytes: usize,
+    pub max_headers: usize,
+    /// The limit for one HTTP/2 connection.
+    pub max_streams: u32,
+    pub drain_timeout: Duration,
+    pub ping_interval: Duration,
+    pub ping_timeout: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            max_connections: MAX_CONNECTIONS,
+            reserved_connections: RESERVED_CONNECTIONS,
+            first_byte_timeout: FIRST_BYTE_TIMEOUT,
+            header_read_timeout: HEADER_READ_TIMEOUT,
+            idle_timeout: IDLE_TIMEOUT,
+            idle_timeout_when_full: IDLE_TIMEOUT_WHEN_FULL,
+            request_life: REQUEST_LIFE,
+            unread_timeout: UNREAD_TIMEOUT,
+            max_header_bytes: MAX_HEADER_BYTES,
+            max_headers: MAX_HEADERS,
+            max_streams: H2_MAX_STREAMS,
+            drain_timeout: DRAIN_TIMEOUT,
+            ping_interval: H2_PING_INTERVAL,
+            ping_timeout: H2_PING_TIMEOUT,
+        }
+    }
+}
+
+impl From<&Config> for Limits {
+    fn from(config: &Config) -> Self {
+        Self { max_connections: config.max_connections, ..Self::default() }
+    }
+}
+
+impl Limits {
+    /// The limits of a port that serves only health checks and metrics. No member uses it.
+    pub fn for_probes() -> Self {
+        Self { max_connections: PROBE_CONNECTIONS, reserved_connections: 0, ..Self::default() }
+    }
+
+    /// The time between two checks of a connection's deadlines. A cut is late by at most this time, and an
+    /// idle connection wakes up once in this time. The shorter idle time of a full server is not checked more
+    /// often.
+    pub fn check_interval(&self) -> Duration {
+        let shortest = self.first_byte_timeout.min(self.header_read_timeout);
+        shortest.min(self.idle_timeout).min(self.request_life).min(self.unread_timeout) / 2
+    }
+}

@@ -1,0 +1,102 @@
+//! The terms on which a request is served: the permission that it needs, how long it may last, and the limit that
+//! counts it. Each protocol has a table that gives every request its terms.
+
+/// The permission that a request needs while authentication is on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Right {
+    /// No login.
+    None,
+    /// A login. The node's session judges which keys a user may read or write.
+    Read,
+    Write,
+    /// The role root, which the operators of the cluster have.
+    Root,
+    /// A login to read, and the role root to change something. The session judges each request.
+    RootToChange,
+    /// A connection from another member of the cluster.
+    Member,
+}
+
+/// The limit that counts a request while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// No limit: operators need these requests most when the node is overloaded.
+    None,
+    /// The limit `MAX_INFLIGHT_REQUESTS`.
+    Requests,
+    /// The limit of streams, of downloads, and of calls that mostly wait.
+    LongCalls,
+}
+
+/// How long a request may last, from the shortest to the longest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Life {
+    /// The reply must have been read within [`REQUEST_LIFE`](crate::limits::REQUEST_LIFE).
+    Bounded,
+    /// The request moves much data, such as a backup. It ends by itself, and lasts as long as that takes.
+    Transfer,
+    /// The request lasts as long as the client, or the other member, listens or waits.
+    Client,
+}
+
+/// The conditions under which a request is served.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    pub right: Right,
+    pub life: Life,
+    pub limit: Limit,
+    /// A description in a few words.
+    pub about: &'static str,
+}
+
+/// A gRPC call.
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    /// `package.Service/Method`
+    pub name: &'static str,
+    /// The paths of this call in the JSON gateway.
+    pub json: &'static [&'static str],
+    pub terms: Terms,
+}
+
+impl Call {
+    /// The name without its package, such as `KV/Range`. Our metrics use it as a label.
+    pub fn label(&self) -> &'static str {
+        self.name.rsplit('.').next().unwrap_or_default()
+    }
+}
+
+pub const fn call(name: &'static str, json: &'static [&'static str], terms: Terms) -> Call {
+    Call { name, json, terms }
+}
+
+pub const fn terms(right: Right, life: Life, limit: Limit, about: &'static str) -> Terms {
+    Terms { right, life, limit, about }
+}
+
+pub const fn read(about: &'static str) -> Terms {
+    terms(Right::Read, Life::Bounded, Limit::Requests, about)
+}
+
+pub const fn write(about: &'static str) -> Terms {
+    terms(Right::Write, Life::Bounded, Limit::Requests, about)
+}
+
+pub const fn root(about: &'static str) -> Terms {
+    terms(Right::Root, Life::Bounded, Limit::Requests, about)
+}
+
+/// A request that lasts as long as its client wants.
+pub const fn long(right: Right, about: &'static str) -> Terms {
+    terms(right, Life::Client, Limit::LongCalls, about)
+}
+
+/// A request that moves much data, and lasts as long as that takes.
+pub const fn transfer(right: Right, about: &'static str) -> Terms {
+    terms(right, Life::Transfer, Limit::LongCalls, about)
+}
+
+/// A request that operators may send at any time, without a login and without a limit.
+pub const fn open(about: &'static str) -> Terms {
+    terms(Right::None, Life::Bounded, Limit::None, about)
+}

@@ -1,0 +1,191 @@
+//! Serves the most frequent calls by the shortest way: without a router, without streams, and without the
+//! buffers that tonic keeps for calls of any length.
+//!
+//! A unary call has one message in each direction, after five bytes with a flag and a length (gRPC over
+//! HTTP/2, "Length-Prefixed-Message"). If a body does not look like that, because it is compressed, too large
+//! or broken, the call goes to tonic's service, which knows all of gRPC and refuses what it must.
+
+use axum::BoxError;
+use axum::body::{Body, Bytes};
+use bytes::{BufMut, BytesMut};
+use futures::{StreamExt, stream};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
+use hyper::body::Frame;
+use prost::Message;
+use tonic::Status;
+use tower::ServiceExt;
+
+use super::range::RangeReply;
+use super::{Api, Result};
+use crate::calls;
+use bellwether_api::credentials::KeptHead;
+use bellwether_api::terms::Call;
+use bellwether_api::{ReplyBody, RequestBody};
+use bellwether_etcd_api::etcdserverpb::RangeRequest;
+
+/// The size of a message's flag and length.
+pub(super) const PREFIX_BYTES: usize = 5;
+/// A message of up to this many bytes is copied. A slice would keep the connection from using its whole read
+/// buffer for the next read.
+const COPIED_BYTES: usize = 4096;
+/// The only flag that this module reads.
+pub(super) const NOT_COMPRESSED: u8 = 0;
+const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const OK: HeaderValue = HeaderValue::from_static("0");
+
+/// The calls that take this way.
+const RANGE: &str = "KV/Range";
+const PUT: &str = "KV/Put";
+const DELETE_RANGE: &str = "KV/DeleteRange";
+const TXN: &str = "KV/Txn";
+
+fn find(path: &str) -> Option<&'static Call> {
+    let is_kv = path.starts_with("/etcdserverpb.KV/");
+    let call = if is_kv { calls::find_call(path) } else { None };
+    call.filter(|call| [RANGE, PUT, DELETE_RANGE, TXN].contains(&call.label()))
+}
+
+/// The entry to the KV service that bypasses the router.
+#[derive(Clone)]
+pub struct Direct {
+    api: Api,
+    /// The router with tonic's services.
+    by_router: axum::Router,
+}
+
+impl Direct {
+    pub(super) fn new(api: Api, by_router: axum::Router) -> Self {
+        Self { api, by_router }
+    }
+
+    /// Whether [`Direct::dispatch`] serves this request.
+    pub fn takes<B>(request: &Request<B>) -> bool {
+        find(request.uri().path()).is_some()
+    }
+
+    pub async fn dispatch<B: RequestBody>(self, request: Request<B>) -> Response<ReplyBody> {
+        let (parts, mut body) = request.into_parts();
+        let most = self.api.max_message_bytes();
+        let Ok(read) = read(&mut body, most).await else {
+            return refused(Status::cancelled("the request body ended early"));
+        };
+        let (Some(call), Some(message)) = (find(parts.uri.path()), plain_message(&read, most)) else {
+            return self.by_router(parts, read, body).await;
+        };
+        let (api, kept) = (&self.api, KeptHead { headers: parts.headers, extensions: parts.extensions });
+        match call.label() {
+            RANGE => range(api, call, kept, message).await,
+            PUT => unary(api, call, kept, message, async |api, it| api.put(it).await).await,
+            DELETE_RANGE => unary(api, call, kept, message, async |api, it| api.delete_range(it).await).await,
+            _ => unary(api, call, kept, message, async |api, it| api.txn(it).await).await,
+        }
+    }
+
+    /// Passes the request on to the router: first the bytes that have been read, then the rest of the body.
+    async fn by_router<B: RequestBody>(self, parts: Parts, read: Bytes, rest: B) -> Response<ReplyBody> {
+        let read = stream::once(std::future::ready(Ok(Frame::data(read))));
+        let rest = BodyStream::new(rest).map(|frame| frame.map_err(Into::<BoxError>::into));
+        let body = Body::new(StreamBody::new(read.chain(rest)));
+        let Ok(response) = self.by_router.oneshot(Request::from_parts(parts, body)).await;
+        response.map(ReplyBody::from)
+    }
+}
+
+/// Reads the body to its end. Stops early if the body is larger than a message may be.
+async fn read<B: RequestBody>(body: &mut B, max_bytes: usize) -> Result<Bytes, B::Error> {
+    let (mut whole, mut parts) = (Bytes::new(), BytesMut::new());
+    while !body.is_end_stream()
+        && let Some(frame) = body.frame().await
+    {
+        let Ok(data) = frame?.into_data() else { continue };
+        if whole.is_empty() && parts.is_empty() {
+            // Most messages arrive in one piece.
+            whole = if data.len() <= COPIED_BYTES { Bytes::copy_from_slice(&data) } else { data };
+            continue;
+        }
+        parts.extend_from_slice(&std::mem::take(&mut whole));
+        parts.extend_from_slice(&data);
+        if parts.len() > max_bytes {
+            break;
+        }
+    }
+    Ok(if parts.is_empty() { whole } else { parts.freeze() })
+}
+
+/// The message, if the body is a single message that is uncompressed and not too large.
+fn plain_message(body: &Bytes, max_bytes: usize) -> Option<Bytes> {
+    let (prefix, message) = body.split_first_chunk::<PREFIX_BYTES>()?;
+    let [NOT_COMPRESSED, length @ ..] = *prefix else { return None };
+    let whole = u32::from_be_bytes(length) as usize == message.len();
+    (whole && message.len() <= max_bytes).then(|| body.slice(PREFIX_BYTES..))
+}
+
+/// Answers a call, from the encoded message to the complete reply.
+async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
+    api: &Api,
+    call: &'static Call,
+    kept: KeptHead,
+    message: Bytes,
+    work: impl FnOnce(Api, Q) -> F,
+) -> Response<ReplyBody> {
+    let answer = match Q::decode(message) {
+        Ok(message) => api.answer(call, kept.head(), message, work).await,
+        Err(error) => Err(Status::internal(error.to_string())),
+    };
+    let reply = answer.and_then(|reply| framed(&reply));
+    reply.map_or_else(refused, |reply| succeeded(kept.headers, ReplyBody::message(reply, trailers())))
+}
+
+/// Answers a range, whose reply may be sent while it is read.
+async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -> Response<ReplyBody> {
+    let answer = match RangeRequest::decode(message) {
+        Ok(message) => {
+            api.answer(call, kept.head(), message, async |api: Api, it| api.range_reply(it).await).await
+        }
+        Err(error) => Err(Status::internal(error.to_string())),
+    };
+    match answer {
+        Ok(RangeReply::Whole(reply)) => framed(&reply)
+            .map_or_else(refused, |reply| succeeded(kept.headers, ReplyBody::message(reply, trailers()))),
+        Ok(RangeReply::Streamed(reply)) => {
+            succeeded(kept.headers, ReplyBody::Transfer(reply.into_body(trailers())))
+        }
+        Err(status) => refused(status),
+    }
+}
+
+fn framed(reply: &impl Message) -> Result<Bytes, Status> {
+    let length = reply.encoded_len();
+    let Ok(prefix) = u32::try_from(length) else {
+        return Err(Status::resource_exhausted("the reply is larger than gRPC's four gigabytes"));
+    };
+    let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
+    frame.put_u8(NOT_COMPRESSED);
+    frame.put_u32(prefix);
+    reply.encode(&mut frame).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(frame.freeze())
+}
+
+fn refused(status: Status) -> Response<ReplyBody> {
+    status.into_http::<Body>().map(ReplyBody::from)
+}
+
+fn trailers() -> HeaderMap {
+    HeaderMap::from_iter([(Status::GRPC_STATUS, OK)])
+}
+
+/// `used` is a map that is no longer needed. Its memory serves for the reply's headers.
+fn succeeded(used: HeaderMap, reply: ReplyBody) -> Response<ReplyBody> {
+    let mut response = Response::new(reply);
+    let mut head = used;
+    head.clear();
+    head.insert(header::CONTENT_TYPE, GRPC);
+    *response.headers_mut() = head;
+    response
+}
+
+#[cfg(test)]
+#[path = "direct_tests.rs"]
+mod tests;

@@ -1,0 +1,232 @@
+//! Makes one gRPC call within this process: messages travel in gRPC frames, as on a connection.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::{Stream, StreamExt};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use serde::Serialize;
+use tonic::{Code, Status};
+use tower::ServiceExt;
+
+use super::json::Method;
+use super::reply;
+use crate::GRPC_TIMEOUT;
+use crate::direct::{NOT_COMPRESSED, PREFIX_BYTES};
+use bellwether_base::env::net::Remote;
+
+/// The prefix of headers that become metadata of the call.
+const METADATA_PREFIX: &str = "grpc-metadata-";
+/// Headers that become metadata without that prefix.
+const METADATA: [HeaderName; 2] = [header::AUTHORIZATION, GRPC_TIMEOUT];
+
+/// The error of a failed call, in the gateway's form.
+#[derive(Debug)]
+pub struct Failure(Status);
+
+/// `error` has the same text as `message`, as in etcd 3.5.
+#[derive(Serialize)]
+struct FailureJson<'a> {
+    error: &'a str,
+    code: i32,
+    message: &'a str,
+}
+
+/// An error in a stream. The first four fields are those of etcd 3.5.
+#[derive(Serialize)]
+struct StreamFailureJson<'a> {
+    grpc_code: i32,
+    http_code: u16,
+    message: &'a str,
+    http_status: &'a str,
+    code: i32,
+}
+
+impl Failure {
+    pub fn new(status: Status) -> Self {
+        Self(status)
+    }
+
+    pub fn into_response(self) -> Response<Body> {
+        let (code, message) = (self.0.code().into(), self.0.message());
+        let json = serde_json::to_string(&FailureJson { error: message, code, message });
+        reply(http_status(self.0.code()), Body::from(json.unwrap_or_default()))
+    }
+
+    /// The error as a line of its own, for a stream.
+    fn into_line(self) -> String {
+        let (code, status) = (self.0.code().into(), http_status(self.0.code()));
+        let json = serde_json::to_string(&StreamFailureJson {
+            grpc_code: code,
+            http_code: status.as_u16(),
+            message: self.0.message(),
+            http_status: status.canonical_reason().unwrap_or_default(),
+            code,
+        });
+        format!("{{\"error\":{}}}\n", json.unwrap_or_default())
+    }
+}
+
+/// The HTTP status that grpc-gateway has for a gRPC code.
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// The requests in the JSON documents of a whole body.
+pub fn requests_in(method: &Method, body: &[u8]) -> Result<Body, Failure> {
+    let messages = method.encode(body).map_err(|error| Failure::new(invalid(&error)))?;
+    let frames =
+        futures::stream::iter(messages.into_iter().map(|message| Ok::<_, Infallible>(frame(&message))));
+    Ok(match method.asks_for_ever() {
+        true => Body::new(StreamBody::new(frames.chain(futures::stream::pending()))),
+        false => Body::new(StreamBody::new(frames)),
+    })
+}
+
+/// The requests in the messages of a WebSocket, each as soon as it has arrived. A message that is not valid
+/// ends the call.
+pub fn requests_of_socket(method: Arc<Method>, mut messages: Body) -> Body {
+    Body::new(StreamBody::new(async_stream::stream! {
+        while let Some(Ok(message)) = messages.frame().await {
+            let Ok(message) = message.into_data() else { continue };
+            match method.encode(&message) {
+                Ok(requests) => for request in requests {
+                    yield Ok(frame(&request));
+                },
+                Err(error) => {
+                    yield Err(invalid(&error));
+                    return;
+                }
+            }
+        }
+    }))
+}
+
+fn invalid(error: &serde_json::Error) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+/// Calls the method. `requests` are its messages, in gRPC frames.
+pub async fn call(
+    services: axum::Router,
+    method: Arc<Method>,
+    parts: &Parts,
+    requests: Body,
+) -> Result<Response<Body>, Failure> {
+    let mut request = grpc_request(&method, requests);
+    request.headers_mut().extend(metadata(&parts.headers));
+    // A certificate does not identify a user in the gateway, as in etcd, so only the address is passed on.
+    if let Some(remote) = parts.extensions.get::<Arc<Remote>>() {
+        request.extensions_mut().insert(Arc::new(Remote::new(remote.address)));
+    }
+    let Ok(answer) = services.oneshot(request).await;
+    if let Some(status) = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)
+    {
+        return Err(Failure::new(status));
+    }
+    let mut answers = Box::pin(messages_of(answer.into_body()));
+    if method.answers_with_a_stream() {
+        let lines = answers.map(move |message| {
+            let line = match message.map(|message| method.decode(&message)) {
+                Ok(Some(json)) => format!("{{\"result\":{json}}}\n"),
+                Ok(None) => Failure::new(Status::internal("the service sent an invalid reply")).into_line(),
+                Err(status) => Failure::new(status).into_line(),
+            };
+            Ok::<_, Infallible>(line)
+        });
+        let mut stream = reply(StatusCode::OK, Body::from_stream(lines));
+        bellwether_api::unbuffered(stream.headers_mut());
+        return Ok(stream);
+    }
+    let message = match answers.next().await {
+        Some(message) => message.map_err(Failure::new)?,
+        None => return Err(Failure::new(Status::internal("the service sent an empty reply"))),
+    };
+    let json = method.decode(&message).unwrap_or_default();
+    Ok(reply(StatusCode::OK, Body::from(json)))
+}
+
+/// The metadata in a request's headers. The headers of gRPC itself are left out, because the gateway sets
+/// them.
+fn metadata(headers: &HeaderMap) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+    let is_ours = |name: &str| name.starts_with("grpc-") || ["content-type", "te"].contains(&name);
+    headers.iter().filter_map(move |(name, value)| {
+        let name = match name.as_str().strip_prefix(METADATA_PREFIX) {
+            Some(name) if is_ours(name) => return None,
+            Some(name) => name.parse().ok()?,
+            None => METADATA.contains(name).then(|| name.clone())?,
+        };
+        Some((name, value.clone()))
+    })
+}
+
+fn grpc_request(method: &Method, body: Body) -> Request<Body> {
+    let mut request = Request::new(body);
+    *request.method_mut() = http::Method::POST;
+    *request.version_mut() = http::Version::HTTP_2;
+    *request.uri_mut() = method.path().parse().unwrap_or_default();
+    let headers: &mut HeaderMap = request.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    request
+}
+
+fn frame(message: &[u8]) -> Frame<Bytes> {
+    let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
+    framed.put_u8(NOT_COMPRESSED);
+    // The length fits into 32 bits, because the body with the message has a limit.
+    framed.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+    framed.put_slice(message);
+    Frame::data(framed.freeze())
+}
+
+/// The messages of an answer, followed by its error if it ends with one.
+fn messages_of(body: Body) -> impl Stream<Item = Result<Bytes, Status>> {
+    async_stream::try_stream! {
+        let mut body = body;
+        let mut buffer = BytesMut::new();
+        while let Some(next) = body.frame().await {
+            let next = next.map_err(|error| Status::unavailable(error.to_string()))?;
+            if let Some(trailers) = next.trailers_ref() {
+                match Status::from_header_map(trailers) {
+                    Some(status) if status.code() != Code::Ok => Err(status)?,
+                    _ => break,
+                }
+            }
+            if let Ok(data) = next.into_data() {
+                buffer.extend_from_slice(&data);
+            }
+            while let Some(message) = take_message(&mut buffer) {
+                yield message;
+            }
+        }
+    }
+}
+
+fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
+    let (&[_, length @ ..], rest) = buffer.split_first_chunk::<PREFIX_BYTES>()?;
+    let length = u32::from_be_bytes(length) as usize;
+    if rest.len() < length {
+        return None;
+    }
+    buffer.advance(PREFIX_BYTES);
+    Some(buffer.split_to(length).freeze())
+}

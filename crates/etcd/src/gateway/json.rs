@@ -1,0 +1,85 @@
+//! Converts messages to JSON and back, by their descriptors.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
+
+use super::document::Document;
+use bellwether_etcd_api::ETCD_DESCRIPTORS;
+
+static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(ETCD_DESCRIPTORS).unwrap_or_default());
+
+/// All calls of etcd's services, each with whether it streams in at least one direction.
+#[cfg(test)]
+pub fn descriptors() -> Vec<(String, bool)> {
+    let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let described = methods.map(|method| {
+        let is_stream = method.is_client_streaming() || method.is_server_streaming();
+        (Method { descriptor: method }.path().trim_start_matches('/').to_owned(), is_stream)
+    });
+    described.collect()
+}
+
+/// A method of a service, with the types of its messages.
+pub struct Method {
+    descriptor: MethodDescriptor,
+}
+
+impl Method {
+    /// Finds a method by its name, `package.Service/Method`.
+    pub fn find(name: &str) -> Option<Self> {
+        let (service, method) = name.split_once('/')?;
+        let service = POOL.get_service_by_name(service)?;
+        let descriptor = service.methods().find(|known| known.name() == method)?;
+        Some(Self { descriptor })
+    }
+
+    /// The path of the method in gRPC.
+    pub fn path(&self) -> String {
+        format!("/{}/{}", self.descriptor.parent_service().full_name(), self.descriptor.name())
+    }
+
+    pub fn answers_with_a_stream(&self) -> bool {
+        self.descriptor.is_server_streaming()
+    }
+
+    /// Whether the call lasts as long as the client listens, as a watch does. Other streams end when their
+    /// requests have been answered.
+    pub fn asks_for_ever(&self) -> bool {
+        self.descriptor.is_client_streaming() && self.descriptor.name() == "Watch"
+    }
+
+    /// Encodes the JSON documents of a body. An empty body counts as an empty document. A call with one
+    /// request reads the first document and ignores the rest.
+    pub fn encode(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
+        let most = if self.descriptor.is_client_streaming() { usize::MAX } else { 1 };
+        let documents = serde_json::Deserializer::from_slice(body).into_iter::<Document>().take(most);
+        let encoded: Result<Vec<Bytes>, _> = documents.map(|document| self.encode_one(document?)).collect();
+        let mut encoded = encoded?;
+        if encoded.is_empty() {
+            encoded.push(Bytes::new());
+        }
+        Ok(encoded)
+    }
+
+    fn encode_one(&self, document: Document) -> Result<Bytes, serde_json::Error> {
+        let input = self.descriptor.input();
+        let document = document.for_message(&input);
+        // Clients of a newer etcd may send fields that we do not know.
+        let options = DeserializeOptions::new().deny_unknown_fields(false);
+        let message = DynamicMessage::deserialize_with_options(input, document, &options)?;
+        Ok(message.encode_to_vec().into())
+    }
+
+    /// Converts an encoded answer to JSON, with etcd's field names and without fields that are not set.
+    pub fn decode(&self, encoded: &[u8]) -> Option<String> {
+        let message = DynamicMessage::decode(self.descriptor.output(), encoded).ok()?;
+        let mut json = serde_json::Serializer::new(Vec::new());
+        let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
+        message.serialize_with_options(&mut json, &options).ok()?;
+        String::from_utf8(json.into_inner()).ok()
+    }
+}

@@ -1,0 +1,118 @@
+//! The Lease service: grants, renews, revokes and lists leases.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use tonic::{Request, Status, Streaming};
+
+use super::long_calls::Replies;
+use super::{Answer, Api, Refused, Result};
+use bellwether_api::credentials::KeptHead;
+use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
+use bellwether_base::error::{Error, Refusal};
+use bellwether_etcd_api::etcdserverpb::lease_server::Lease as Service;
+use bellwether_etcd_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use bellwether_node::session::LeaseState;
+use bellwether_node::session::ops::Granted;
+
+/// Limit of concurrent keep-alives on one stream. The next one is read when one of them has been answered.
+const MAX_PIPELINED: usize = 64;
+
+pub struct Lease(pub Api);
+
+impl Service for Lease {
+    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Answer<LeaseGrantResponse> {
+        self.0.unary(request, async |api, request| api.lease_grant(request).await).await
+    }
+
+    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Answer<LeaseRevokeResponse> {
+        self.0.unary(request, async |api, request| api.lease_revoke(request.id).await).await
+    }
+
+    type LeaseKeepAliveStream = Replies<LeaseKeepAliveResponse>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<LeaseKeepAliveRequest>>,
+    ) -> Answer<Self::LeaseKeepAliveStream> {
+        let (api, head) = (self.0.clone(), Arc::new(KeptHead::of(&request)));
+        let renewals = |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
+            let renew = move |request: Result<LeaseKeepAliveRequest, Status>| {
+                let (api, head) = (api.clone(), head.clone());
+                async move {
+                    let id = request?.id;
+                    // The stream may outlive its client's token.
+                    let renewed = async { api.identified_again(&head).await?.lease_keep_alive(id).await };
+                    Ok(renewed.await.map_err(Refused::in_stream)?)
+                }
+            };
+            requests.map(renew).buffered(MAX_PIPELINED)
+        };
+        self.0.stream(request, renewals).await
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<LeaseTimeToLiveRequest>,
+    ) -> Answer<LeaseTimeToLiveResponse> {
+        self.0.unary(request, async |api, request| api.lease_time_to_live(request).await).await
+    }
+
+    async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> Answer<LeaseLeasesResponse> {
+        self.0.unary(request, async |api, _| api.lease_leases().await).await
+    }
+}
+
+impl Api {
+    async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse> {
+        if request.ttl > MAX_TTL_S {
+            return Err(Refused::LeaseTtlTooLarge);
+        }
+        let id = (request.id != 0).then_some(request.id);
+        let (id, granted) =
+            self.session.grant_lease(id, request.ttl.max(MIN_TTL_S), self.committed()).await?;
+        let (Granted { revision, ttl_s: ttl }, at) = granted.applied()?;
+        let header = self.header_in_term(revision, at.term);
+        Ok(LeaseGrantResponse { header, id, ttl, error: String::new() })
+    }
+
+    async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse> {
+        let (done, at) = self.session.revoke_lease(id, self.committed()).await?.applied()?;
+        Ok(LeaseRevokeResponse { header: self.header_in_term(done.revision, at.term) })
+    }
+
+    /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
+    /// lease may conclude that the lease was alive at revision n.
+    async fn lease_keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
+        let header = self.header(self.session.revision());
+        let ttl = match self.session.renew_lease(id, self.timeout()).await {
+            Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
+            renewed => renewed?,
+        };
+        Ok(LeaseKeepAliveResponse { header, id, ttl })
+    }
+
+    async fn lease_time_to_live(&self, request: LeaseTimeToLiveRequest) -> Result<LeaseTimeToLiveResponse> {
+        let LeaseTimeToLiveRequest { id, keys } = request;
+        let (revision, lease) =
+            self.session.lease(id, keys, &*self.common.long_reads, self.timeout()).await?;
+        let header = self.header(revision);
+        Ok(match lease {
+            Some(LeaseState { left_s: ttl, ttl_s: granted_ttl, keys }) => {
+                LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }
+            }
+            None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() },
+        })
+    }
+
+    /// Lists the leases in the order in which they expire.
+    async fn lease_leases(&self) -> Result<LeaseLeasesResponse> {
+        let (revision, ids) = self.session.leases(&*self.common.long_reads, self.newest(false)).await?;
+        let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
+        Ok(LeaseLeasesResponse { header: self.header(revision), leases })
+    }
+}

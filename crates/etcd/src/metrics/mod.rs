@@ -1,0 +1,203 @@
+//! Metrics under etcd's names, so that etcd's dashboards and alerts work with Bellwether.
+//!
+//! Many of these metrics also have a name of our own, and are registered twice. [`scrape`] has the
+//! values that are read only during a scrape.
+
+mod scrape;
+
+use std::sync::OnceLock;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::{Registry, Unit};
+
+use bellwether_base::metrics::{Metrics, Traffic, request_histogram};
+use bellwether_node::Session;
+
+/// A call of a gRPC service.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct CallLabels {
+    /// `unary`, `server_stream` or `bidi_stream`.
+    pub grpc_type: &'static str,
+    pub grpc_service: &'static str,
+    pub grpc_method: &'static str,
+}
+
+/// A call of a gRPC service, with the code of its result.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct EndedLabels {
+    grpc_type: &'static str,
+    grpc_service: &'static str,
+    grpc_method: &'static str,
+    grpc_code: &'static str,
+}
+
+/// The metrics of one call, which need no lookup.
+#[derive(Clone)]
+pub struct CallMetrics {
+    labels: CallLabels,
+    started: Counter,
+    succeeded: Counter,
+    seconds: Histogram,
+    failed: Family<EndedLabels, Counter>,
+}
+
+impl CallMetrics {
+    pub fn start(&self) {
+        self.started.inc();
+    }
+
+    /// Counts a call that has ended. `code` is the gRPC name of its error, and `None` for a success.
+    pub fn end(&self, code: Option<&'static str>, seconds: f64) {
+        match code {
+            None => self.succeeded.inc(),
+            Some(code) => self.failed.get_or_create(&self.labels.ended(code)).inc(),
+        };
+        self.seconds.observe(seconds);
+    }
+}
+
+impl CallLabels {
+    fn ended(&self, grpc_code: &'static str) -> EndedLabels {
+        let Self { grpc_type, grpc_service, grpc_method } = *self;
+        EndedLabels { grpc_type, grpc_service, grpc_method, grpc_code }
+    }
+}
+
+/// The metrics of each call in a table of calls. They are created when the call is first used.
+#[derive(Default)]
+pub struct CallTable(Vec<OnceLock<CallMetrics>>);
+
+impl CallTable {
+    pub fn new(calls: usize) -> Self {
+        Self((0..calls).map(|_| OnceLock::new()).collect())
+    }
+
+    /// The metrics of the call at position `at`; `None` if the table has no such position.
+    pub fn get(&self, at: usize, make: impl FnOnce() -> CallMetrics) -> Option<&CallMetrics> {
+        Some(self.0.get(at)?.get_or_init(make))
+    }
+}
+
+/// The metrics of all gRPC calls. Clones share them.
+#[derive(Clone)]
+pub struct EtcdMetrics {
+    started: Family<CallLabels, Counter>,
+    ended: Family<EndedLabels, Counter>,
+    seconds: Family<CallLabels, Histogram, fn() -> Histogram>,
+}
+
+impl Default for EtcdMetrics {
+    fn default() -> Self {
+        let seconds = Family::<_, _, fn() -> Histogram>::new_with_constructor(request_histogram);
+        Self { started: Family::default(), ended: Family::default(), seconds }
+    }
+}
+
+impl EtcdMetrics {
+    pub fn call(&self, labels: CallLabels) -> CallMetrics {
+        CallMetrics {
+            started: self.started.get_or_create_owned(&labels),
+            succeeded: self.ended.get_or_create_owned(&labels.ended("OK")),
+            seconds: self.seconds.get_or_create_owned(&labels),
+            failed: self.ended.clone(),
+            labels,
+        }
+    }
+}
+
+/// Adds all metrics with etcd's names.
+pub fn register(session: &Session, calls: &EtcdMetrics, registry: &mut Registry) {
+    let metrics = &**session.metrics();
+    registry.register_collector(Box::new(scrape::EtcdFigures(session.clone())));
+
+    register_server(metrics, registry.sub_registry_with_prefix("etcd_server"));
+    let disk = registry.sub_registry_with_prefix("etcd_disk");
+    let fsync = "Duration of a synced write to the log";
+    disk.register_with_unit("wal_fsync_duration", fsync, Unit::Seconds, metrics.log_fsync_seconds.clone());
+    let commit = "Duration of a flush of applied rows to the table";
+    let seconds = metrics.store_flush_seconds.clone();
+    disk.register_with_unit("backend_commit_duration", commit, Unit::Seconds, seconds);
+    disk.register("wal_write_bytes", "Bytes written to the log", metrics.log_written_bytes.clone());
+    disk.register("defrag_inflight", "1 during a defragmentation", metrics.counts.defrags_running.clone());
+    let mvcc = registry.sub_registry_with_prefix("etcd_mvcc");
+    mvcc.register("put", "Puts applied", metrics.counts.puts.clone());
+    mvcc.register("delete", "Deletes applied", metrics.counts.deletes.clone());
+    mvcc.register("txn", "Transactions applied", metrics.counts.txns.clone());
+    mvcc.register("range", "Keys and ranges read by clients", metrics.counts.ranges.clone());
+    register_debugging(metrics, registry.sub_registry_with_prefix("etcd_debugging"));
+    register_network(metrics, registry.sub_registry_with_prefix("etcd_network"));
+    let grpc = registry.sub_registry_with_prefix("grpc_server");
+    grpc.register("started", "gRPC calls started", calls.started.clone());
+    grpc.register("handled", "gRPC calls completed, by status code", calls.ended.clone());
+    grpc.register_with_unit("handling", "Duration of gRPC calls", Unit::Seconds, calls.seconds.clone());
+}
+
+fn register_debugging(metrics: &Metrics, debugging: &mut Registry) {
+    debugging.register("mvcc_watch_stream_total", "Open watch streams", metrics.watch_streams.clone());
+    debugging.register("mvcc_watcher_total", "Watches", metrics.watchers.clone());
+    debugging.register("mvcc_events", "Events sent to watchers", metrics.watch_events.clone());
+    debugging.register(
+        "mvcc_slow_watcher_total",
+        "Watches that read from the store",
+        metrics.slow_watchers.clone(),
+    );
+    debugging.register(
+        "mvcc_pending_events_total",
+        "Events that some watchers have not received yet",
+        metrics.counts.pending_events.clone(),
+    );
+    debugging.register("lease_granted", "Leases granted", metrics.counts.leases_granted.clone());
+    debugging.register("lease_revoked", "Leases ended", metrics.counts.leases_revoked.clone());
+    debugging.register("lease_renewed", "Leases renewed", metrics.counts.leases_renewed.clone());
+    debugging.register("server_lease_expired", "Leases expired", metrics.counts.leases_expired.clone());
+    let compacted = "Old versions removed by compaction";
+    debugging.register("mvcc_db_compaction_keys", compacted, metrics.counts.compacted_rows.clone());
+}
+
+fn register_server(metrics: &Metrics, server: &mut Registry) {
+    server.register("leader_changes_seen", "Leader changes seen", metrics.leader_changes.clone());
+    server.register("proposals_failed", "Writes that failed", metrics.counts.proposals_failed.clone());
+    server.register("proposals_pending", "Writes in progress", metrics.counts.proposals_pending.clone());
+    server.register("slow_apply", "Log entries applied in over 100 ms", metrics.counts.slow_applies.clone());
+    server.register(
+        "slow_read_indexes",
+        "Linearizable reads without a timely reply from the leader",
+        metrics.counts.slow_read_indexes.clone(),
+    );
+    server.register(
+        "read_indexes_failed",
+        "Linearizable reads that no leader confirmed",
+        metrics.counts.failed_read_indexes.clone(),
+    );
+    server.register(
+        "snapshot_apply_in_progress_total",
+        "1 while a snapshot of another member replaces the data",
+        metrics.counts.snapshots_installing.clone(),
+    );
+    server.register(
+        "learner_promote_successes",
+        "Learners that this member promoted as the leader",
+        metrics.counts.promoted_learners.clone(),
+    );
+    server.register("health_success", "Successful health checks", metrics.counts.health_successes.clone());
+    server.register("health_failures", "Failed health checks", metrics.counts.health_failures.clone());
+}
+
+fn register_network(metrics: &Metrics, network: &mut Registry) {
+    let Traffic { sent, received } = &metrics.counts.clients;
+    network.register("client_grpc_sent_bytes", "Bytes sent to clients", sent.clone());
+    network.register("client_grpc_received_bytes", "Bytes received from clients", received.clone());
+    network.register("peer_sent_bytes", "Bytes sent to a member", metrics.peers.sent.clone());
+    network.register("peer_received_bytes", "Bytes received from a member", metrics.peers.received.clone());
+    network.register("peer_sent_failures", "Failed calls to a member", metrics.peers.failures.clone());
+    network.register_with_unit(
+        "peer_round_trip_time",
+        "Round-trip time of heartbeats",
+        Unit::Seconds,
+        metrics.peers.round_trip_seconds.clone(),
+    );
+    network.register("active_peers", "1 for a member that answers", metrics.peers.active.clone());
+}

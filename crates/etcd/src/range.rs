@@ -1,0 +1,264 @@
+//! Range reads of any length.
+//!
+//! A range is read in steps, and other requests go first between two steps. A reply of up to
+//! [`STREAMED_BYTES`] is built whole. A longer reply is sent while it is read, at the pace at which its
+//! client takes it, so the node holds only one step of it in memory. It counts as a long call, and lasts as
+//! long as the client reads it.
+//!
+//! A gRPC message starts with its length. So the rows that have not been read yet are read twice at the same
+//! revision: first to measure them, then to send them.
+//!
+//! An encoded message may be cut between any two fields, because the encodings of two messages, one after the
+//! other, are the encoding of both messages merged. So each part of a long reply is an encoded
+//! `RangeResponse` with some of the rows.
+//!
+//! [`Api::range_stream`] is `RangeStream` of etcd 3.7: the same steps, each in its own message.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::Stream;
+use http::HeaderMap;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use prost::Message;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::direct::{NOT_COMPRESSED, PREFIX_BYTES};
+use super::{Api, Refused, Result, check, convert};
+use bellwether_api::limits::REQUEST_LIFE;
+use bellwether_api::long_reads::LongReadQueue;
+use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
+use bellwether_etcd_api::mvccpb;
+use bellwether_node::session::ops::{KeyValue, Pace, RangeRead};
+
+/// A reply with more bytes of rows than this is sent while it is read. Up to this many bytes are held twice
+/// for a moment, which is less than a request may hold.
+const STREAMED_BYTES: usize = 1 << 20;
+/// Keys in the first part of a streamed range, as in etcd: a client can begin without waiting for more.
+const FIRST_PART_KEYS: usize = 10;
+
+/// The number of the field with the rows in a `RangeResponse`.
+const KVS_FIELD: u32 = 2;
+
+/// A reply to a range.
+pub enum RangeReply {
+    Whole(RangeResponse),
+    Streamed(Box<StreamedRange>),
+}
+
+/// The part of a range that has been read.
+struct Begun {
+    read: RangeRead,
+    reply: RangeResponse,
+    /// The size of the keys and values that have been read.
+    bytes: usize,
+}
+
+impl Begun {
+    fn new(api: &Api, read: RangeRead) -> Self {
+        let reply = RangeResponse { header: api.header(read.revision()), ..RangeResponse::default() };
+        Self { read, reply, bytes: 0 }
+    }
+
+    /// Reads the next rows. Returns false after the last row.
+    fn step(&mut self) -> Result<bool> {
+        Ok(self.read.step(|kv| {
+            self.bytes += kv.key.len() + kv.value.len();
+            self.reply.kvs.push(kv.into());
+        })?)
+    }
+
+    fn whole(self) -> RangeResponse {
+        let (count, more) = summary(&self.read);
+        RangeResponse { count, more, ..self.reply }
+    }
+}
+
+impl Api {
+    /// Reads the whole reply, unless it is too long for the memory of this node.
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+        let mut begun = Begun::new(self, self.begin_range(request).await?);
+        while begun.step()? {
+            if begun.bytes > self.session.config().memory.range_bytes {
+                return Err(Refused::ReplyTooLarge);
+            }
+            self.common.long_reads.next_step().await;
+        }
+        Ok(begun.whole())
+    }
+
+    /// Returns the whole reply if it is short, and otherwise a reply that is sent while it is read.
+    pub async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
+        let mut begun = Begun::new(self, self.begin_range(request).await?);
+        if begun.step()? {
+            // On the heap: most calls have been answered before this line, and all of them would carry this
+            // state.
+            return Box::pin(self.go_on(begun)).await;
+        }
+        Ok(RangeReply::Whole(begun.whole()))
+    }
+
+    async fn go_on(&self, mut begun: Begun) -> Result<RangeReply> {
+        loop {
+            self.common.long_reads.next_step().await;
+            if !begun.step()? {
+                return Ok(RangeReply::Whole(begun.whole()));
+            }
+            if begun.bytes > STREAMED_BYTES
+                && let Some(rest) = begun.read.fork()
+            {
+                let (long_reads, permit) = (self.common.long_reads.clone(), self.common.long_calls.enter()?);
+                let streamed = StreamedRange::new(begun.reply, begun.read, rest, long_reads, permit).await?;
+                return Ok(RangeReply::Streamed(Box::new(streamed)));
+            }
+        }
+    }
+
+    async fn begin_range(&self, request: RangeRequest) -> Result<RangeRead> {
+        if !request.serializable {
+            self.refuse_as_learner()?;
+        }
+        check::range(&request)?;
+        let options = self.newest(request.serializable);
+        Ok(self.session.range(convert::range(request), options).await?)
+    }
+
+    /// The reply as several messages, each with some of the rows.
+    pub fn range_stream(
+        self,
+        request: RangeRequest,
+    ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + 'static {
+        async_stream::try_stream! {
+            check::range(&request)?;
+            refuse_unordered(&request)?;
+            let mut read = self.begin_range(request).await?;
+            read.give_way();
+            let mut goes_on = true;
+            let mut is_first = true;
+            while goes_on {
+                let mut part = RangeResponse::default();
+                goes_on = read.step(|kv| part.kvs.push(kv.into())).map_err(Refused::from)?;
+                if std::mem::take(&mut is_first) && part.kvs.len() > FIRST_PART_KEYS {
+                    let rest = part.kvs.split_off(FIRST_PART_KEYS);
+                    let first = RangeResponse { kvs: std::mem::replace(&mut part.kvs, rest), ..RangeResponse::default() };
+                    yield streamed(first);
+                }
+                if !goes_on {
+                    part.header = self.header(read.revision());
+                    (part.count, part.more) = summary(&read);
+                } else if part.kvs.is_empty() {
+                    self.common.long_reads.next_step().await;
+                    continue;
+                }
+                yield streamed(part);
+                self.common.long_reads.next_step().await;
+            }
+        }
+    }
+}
+
+fn streamed(part: RangeResponse) -> RangeStreamResponse {
+    RangeStreamResponse { range_response: Some(part) }
+}
+
+/// Refuses the ranges that etcd does not stream, because it must see them whole: ranges in an order other
+/// than by key, and ranges with bounds on revisions. As in etcd, a field to sort by counts only if the request
+/// also has an order.
+fn refuse_unordered(request: &RangeRequest) -> Result<()> {
+    let by_key = match request.sort_order() {
+        SortOrder::None => true,
+        SortOrder::Ascend => request.sort_target() == SortTarget::Key,
+        SortOrder::Descend => false,
+    };
+    let bounds = [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ];
+    match (by_key, bounds.iter().all(|bound| *bound == 0)) {
+        (false, _) => Err(Refused::CannotStream("custom sort orders")),
+        (true, false) => Err(Refused::CannotStream("revision filters")),
+        (true, true) => Ok(()),
+    }
+}
+
+fn summary(read: &RangeRead) -> (i64, bool) {
+    let (count, more) = read.summary();
+    (i64::try_from(count).unwrap_or(i64::MAX), more)
+}
+
+/// The bytes that a row adds to an encoded `RangeResponse`.
+fn row_length(kv: KeyValue) -> usize {
+    prost::encoding::message::encoded_len(KVS_FIELD, &mvccpb::KeyValue::from(kv))
+}
+
+type Frames = Pin<Box<dyn Stream<Item = std::result::Result<Frame<Bytes>, axum::Error>> + Send>>;
+
+/// A reply that is sent while it is read.
+pub struct StreamedRange {
+    /// The message's prefix, and the rows that have been read already.
+    first: Bytes,
+    rest: RangeRead,
+    last: RangeResponse,
+    long_reads: Arc<LongReadQueue>,
+    permit: OwnedSemaphorePermit,
+}
+
+impl StreamedRange {
+    /// `first` holds the rows that have been read. `measured` and `rest` both continue after these rows.
+    async fn new(
+        first: RangeResponse,
+        mut measured: RangeRead,
+        rest: RangeRead,
+        long_reads: Arc<LongReadQueue>,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Self> {
+        let mut bytes = first.encoded_len();
+        while measured.step(|kv| bytes += row_length(kv))? {
+            long_reads.next_step().await;
+        }
+        let (count, more) = summary(&measured);
+        let last = RangeResponse { count, more, ..RangeResponse::default() };
+        bytes += last.encoded_len();
+        let length = u32::try_from(bytes).map_err(|_| Refused::ReplyTooLarge)?;
+        let mut begins = BytesMut::with_capacity(PREFIX_BYTES + first.encoded_len());
+        begins.put_u8(NOT_COMPRESSED);
+        begins.put_u32(length);
+        first.encode(&mut begins).map_err(|_| Refused::ReplyTooLarge)?;
+        Ok(Self { first: begins.freeze(), rest, last, long_reads, permit })
+    }
+
+    /// The body, followed by `trailers`. The body fails if a row cannot be read; the client then sees a
+    /// message that breaks off.
+    pub fn into_body(self, trailers: HeaderMap) -> Body {
+        let Self { first, mut rest, last, long_reads, permit } = self;
+        let frames: Frames = Box::pin(async_stream::try_stream! {
+            let _permit = permit;
+            // Compaction waits for this read as long as for any other request. After that it may end the read.
+            let mut waited_for = Some(Instant::now() + REQUEST_LIFE);
+            yield Frame::data(first);
+            let mut goes_on = true;
+            while goes_on {
+                long_reads.next_step().await;
+                if waited_for.take_if(|until| *until <= Instant::now()).is_some() {
+                    rest.give_way();
+                }
+                let mut part = RangeResponse::default();
+                goes_on = rest.step(|kv| part.kvs.push(kv.into())).map_err(axum::Error::new)?;
+                if !part.kvs.is_empty() {
+                    yield Frame::data(Bytes::from(part.encode_to_vec()));
+                }
+            }
+            yield Frame::data(Bytes::from(last.encode_to_vec()));
+            yield Frame::trailers(trailers);
+        });
+        Body::new(StreamBody::new(frames))
+    }
+}

@@ -1,0 +1,166 @@
+//! Sends arbitrary requests through the router of a leading node, all within this process.
+
+use axum::body::Body;
+use http::{HeaderName, HeaderValue, Method, Request, Uri};
+use http_body_util::BodyExt;
+
+use super::query;
+use crate::Api;
+use crate::routes::HTTP;
+use bellwether_api::admission::Admission;
+use bellwether_fuzz::{explore, text_of};
+use bellwether_node::testing::leading_node;
+use bellwether_node::{Caller, Node};
+use std::sync::Arc;
+
+const METHODS: [&str; 8] = ["GET", "PUT", "DELETE", "HEAD", "POST", "OPTIONS", "PATCH", "BREW"];
+const PATHS: &[&str] = &[
+    "/key/",
+    "/key/a",
+    "/key/",
+    "/status",
+    "/v1/keys",
+    "/v1/changes",
+    "/v1/compact",
+    "/v1/txn",
+    "/v1/leases",
+    "/v1/leases/",
+    "/v1/locks/",
+    "/v1/elections/",
+    "/v1/state-hash",
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/v1/lab/network",
+    "/v1/lab/network/node-2",
+    "%2F",
+    "%00",
+    "%ff",
+    "%",
+    "%c3%a9",
+    "..",
+    "/",
+    "a",
+    "b",
+    "+",
+];
+const QUERIES: &[&str] = &[
+    "ack=",
+    "leader",
+    "quorum",
+    "all",
+    "&",
+    "&",
+    "&",
+    "=",
+    "timeout=",
+    "1",
+    "0",
+    "ms",
+    "s",
+    "60s",
+    "consistency=",
+    "linearizable",
+    "stale",
+    "local",
+    "min_revision=",
+    "revision=",
+    "since=",
+    "limit=",
+    "lease=",
+    "ttl=",
+    "wait=",
+    "key=",
+    "10000",
+    "18446744073709551615",
+    "-1",
+    "prefix=",
+    "start=",
+    "end=",
+    "keys_only",
+    "forward",
+    "redirect=",
+    "true",
+    "%00",
+    "%",
+    "%zz",
+    "a",
+    "b",
+];
+const VALUES: &[&str] =
+    &["\"", "1", "2", "*", ",", "W/", " ", "application/json", "application/octet-stream", "q=0", ";"];
+const HEADERS: [&str; 6] =
+    ["if-match", "if-none-match", "content-type", "accept", "content-length", "x-other"];
+const BODIES: &[&str] =
+    &["\"", "{", "}", "[", "]", ":", ",", "1", "e400", "null", "\\u", "00e9", "a", " ", "-"];
+/// All statuses in docs/http-api.md but 500, which none of these requests may cause.
+const STATUSES: [u16; 16] = [200, 304, 307, 400, 404, 405, 408, 409, 410, 412, 413, 414, 429, 503, 504, 501];
+
+/// Splits the input into the pieces of one request. The byte before each piece gives its length.
+fn request(input: &[u8]) -> Option<Request<Body>> {
+    let mut rest = input;
+    let mut next = || {
+        let (length, bytes) = rest.split_first()?;
+        let (piece, after) = bytes.split_at(usize::from(*length % 16).min(bytes.len()));
+        rest = after;
+        Some(piece)
+    };
+    let (method, path, query) = (next()?, next()?, next()?);
+    let method = METHODS[usize::from(method.first().copied().unwrap_or_default()) % METHODS.len()];
+    let target = match query {
+        [] => text_of(PATHS, path),
+        query => format!("{}?{}", text_of(PATHS, path), text_of(QUERIES, query)),
+    };
+    let uri = Uri::try_from(target).ok()?;
+    let mut request = Request::builder().method(Method::from_bytes(method.as_bytes()).ok()?).uri(uri);
+    for name in HEADERS {
+        let value = text_of(VALUES, next().unwrap_or_default());
+        if !value.is_empty() {
+            request = request.header(HeaderName::from_static(name), HeaderValue::try_from(value).ok()?);
+        }
+    }
+    let body = text_of(BODIES, next().unwrap_or_default());
+    request.body(Body::from(body)).ok()
+}
+
+#[test]
+fn http_requests_of_random_pieces_are_answered() {
+    // The clock is paused and jumps ahead when all tasks wait, so waits of a request take no time.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    let runtime = runtime.expect("a runtime");
+    let app = runtime.block_on(async { api_of(&leading_node().await) });
+    explore("http_requests_of_random_pieces", 128, |input| {
+        let Some(request) = request(input) else { return };
+        let told = format!("{request:?}");
+        runtime.block_on(async {
+            let reply = app.clone().dispatch(request).await;
+            let (status, is_json) = (reply.status(), is_json(reply.headers()));
+            assert!(STATUSES.contains(&status.as_u16()), "{status} for {told}");
+            let body = reply.into_body().collect().await.expect("a whole body").to_bytes();
+            if is_json && !body.is_empty() {
+                serde_json::from_slice::<serde_json::Value>(&body)
+                    .unwrap_or_else(|why| panic!("{why}: {body:?}"));
+            }
+        });
+    });
+}
+
+fn api_of(node: &Node) -> Api {
+    let admission = Arc::new(Admission::new(node.config().max_inflight_requests, node.metrics().clone()));
+    Api::new(node.session(Caller::Anybody), admission, Default::default(), Arc::default(), Default::default())
+}
+
+fn is_json(headers: &http::HeaderMap) -> bool {
+    headers.get("content-type").is_some_and(|kind| kind.to_str().is_ok_and(|kind| kind.contains("json")))
+}
+
+#[test]
+fn queries_of_random_pieces_are_parsed_or_refused() {
+    explore("queries_of_random_pieces", 64, |input| {
+        let text = text_of(QUERIES, input);
+        for known in HTTP.iter().map(|surface| surface.query) {
+            let once = query::parse(Some(&text), known).ok();
+            assert_eq!(once, query::parse(Some(&text), known).ok());
+        }
+    });
+}

@@ -1,0 +1,332 @@
+//! `GET /openapi.json`: a description of all requests over plain HTTP, in the format of [OpenAPI 3.1].
+//!
+//! Everything comes from the table of routes. Its schemas of replies are derived from the types that the handlers
+//! write.
+//!
+//! [OpenAPI 3.1]: https://spec.openapis.org/oas/v3.1.1.html
+
+use http::StatusCode;
+use serde_json::{Map, Value, json};
+
+use super::error::{ApiResult, Facts, Problem};
+use super::reply;
+use crate::routes::params::{Param, Takes};
+use crate::routes::schema::{self, JSON, Schema};
+use crate::routes::{HTTP, HttpSurface, LAB_PREFIX};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
+use bellwether_api::terms::{Limit, Right};
+use bellwether_node::Session;
+
+const PROBLEM: &str = "application/problem+json";
+
+pub fn get(session: &Session) -> ApiResult {
+    Ok(reply::from_here(session, reply::json(StatusCode::OK, &document(session.config().lab))))
+}
+
+/// The whole description. The laboratory's requests are in it if they are served.
+pub fn document(lab: bool) -> Value {
+    let mut paths = Map::new();
+    for surface in HTTP.iter().filter(|surface| lab || !surface.path.starts_with(LAB_PREFIX)) {
+        let path = paths.entry(surface.path).or_insert_with(|| json!({}));
+        path[surface.method.as_str().to_lowercase()] = operation(surface);
+    }
+    let mut replies = schema::generator();
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Bellwether",
+            "version": env!("CARGO_PKG_VERSION"),
+            "summary": "A replicated key-value store",
+            "description": "docs/http-api.md in the source code explains these requests.",
+            "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
+        },
+        "paths": paths,
+        "components": {
+            "schemas": {
+                "Problem": replies.subschema_for::<Problem<'_>>(),
+                "Error": replies.subschema_for::<Facts>(),
+            },
+            "securitySchemes": {
+                "password": {"type": "http", "scheme": "basic"},
+                "token": {"type": "http", "scheme": "bearer"},
+            },
+        },
+    })
+}
+
+fn operation(surface: &HttpSurface) -> Value {
+    let schema = surface.route.schema();
+    let mut operation = json!({
+        "operationId": format!("{:?}", surface.route),
+        "summary": surface.terms.about,
+        "parameters": parameters(surface, &schema),
+        "responses": responses(surface, &schema),
+    });
+    if let Some(body) = schema.body {
+        operation["requestBody"] = body;
+    }
+    if surface.terms.right != Right::None {
+        // Authentication may be off, so a request without a login is described, too.
+        operation["security"] = json!([{}, {"password": []}, {"token": []}]);
+    }
+    operation
+}
+
+fn parameters(surface: &HttpSurface, schema: &Schema) -> Vec<Value> {
+    let in_path = surface.parameter().map(|name| {
+        let schema = match name {
+            "lease" => lease(),
+            _ => json!({"type": "string", "minLength": 1}),
+        };
+        json!({"name": name, "in": "path", "required": true, "schema": schema})
+    });
+    let in_query = surface.query.iter().map(|Param { name, takes, about }| {
+        let is_time = matches!(takes, Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep);
+        let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
+        json!({"name": name, "in": "query", "description": about, "schema": values(*takes)})
+    });
+    let in_head = headers(surface, schema).into_iter().map(|(name, about)| {
+        json!({"name": name, "in": "header", "description": about, "schema": {"type": "string"}})
+    });
+    in_path.into_iter().chain(in_query).chain(in_head).collect()
+}
+
+fn headers(surface: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static str)> {
+    let is_write = !surface.method.is_safe() && surface.terms.right == Right::Write;
+    let key = is_write.then_some(("Idempotency-Key", "a repetition with this key gets the first answer"));
+    schema.headers.iter().copied().chain(key).collect()
+}
+
+/// The schema of a parameter. Times may also have a unit, as in `2s`.
+fn values(takes: Takes) -> Value {
+    let (least, most) = takes.bounds();
+    let number = json!({"type": "integer", "minimum": least, "maximum": most});
+    match takes {
+        Takes::Text => json!({"type": "string"}),
+        Takes::Flag => json!({"type": "boolean"}),
+        Takes::Integer => json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX}),
+        Takes::Number(..) | Takes::Time(..) | Takes::TimeToLive => number,
+        Takes::TimeToLiveOrKeep => json!({"anyOf": [number, {"const": "keep"}]}),
+        Takes::Lease => lease(),
+        Takes::OneOf(values) => json!({"type": "string", "enum": values}),
+    }
+}
+
+/// A number above 0 and below 2^63, in hexadecimal.
+fn lease() -> Value {
+    json!({"type": "string", "pattern": "^0*([1-7][0-9a-f]{0,15}|[89a-f][0-9a-f]{0,14})$"})
+}
+
+/// An object with these required fields, perhaps also the optional ones, and no others.
+fn form(required: &[(&str, Value)], optional: &[(&str, Value)]) -> Value {
+    let names: Vec<&str> = required.iter().map(|(name, _)| *name).collect();
+    let fields = required.iter().chain(optional).map(|(name, schema)| ((*name).to_owned(), schema.clone()));
+    let fields: Map<String, Value> = fields.collect();
+    json!({"type": "object", "required": names, "properties": fields, "additionalProperties": false})
+}
+
+/// The forms of a value, each with the fields that it needs.
+fn values_in_body() -> [Vec<(&'static str, Value)>; 3] {
+    let base64 = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
+    [
+        vec![("value", json!({}))],
+        vec![("value", json!({"type": "string"})), ("encoding", json!({"const": "text"}))],
+        vec![
+            ("value", json!({"type": "string", "pattern": base64})),
+            ("encoding", json!({"const": "base64"})),
+        ],
+    ]
+}
+
+/// The body of a transaction. `txn.rs` reads it.
+pub fn txn_body() -> Value {
+    let key = json!({"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES});
+    let number = json!({"type": "integer", "minimum": 0, "maximum": u64::MAX});
+    let is = ("is", json!({"enum": ["=", "!=", "<", ">"]}));
+    let with_key = |mut fields: Vec<(&'static str, Value)>, name| {
+        fields.push((name, key.clone()));
+        fields
+    };
+    let or_null = json!({"anyOf": [lease(), {"type": "null"}]});
+    let mut conditions = vec![form(&with_key(vec![("exists", json!({"type": "boolean"}))], "key"), &[])];
+    for (name, schema) in
+        [("revision", &number), ("createRevision", &number), ("version", &number), ("lease", &or_null)]
+    {
+        conditions.push(form(&with_key(vec![(name, schema.clone())], "key"), std::slice::from_ref(&is)));
+    }
+    let mut operations = Vec::new();
+    for value in values_in_body() {
+        conditions.push(form(&with_key(value.clone(), "key"), std::slice::from_ref(&is)));
+        operations.push(form(&with_key(value, "put"), &[("lease", lease())]));
+    }
+    for name in ["delete", "deletePrefix", "get"] {
+        operations.push(form(&with_key(Vec::new(), name), &[]));
+    }
+    operations.push(form(&[("getPrefix", json!({"type": "string"}))], &[]));
+    let list =
+        |forms: Vec<Value>| json!({"type": "array", "maxItems": MAX_TXN_OPS, "items": {"anyOf": forms}});
+    let branch = list(operations);
+    form(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
+}
+
+fn responses(surface: &HttpSurface, schema: &Schema) -> Value {
+    let content = Value::Object(schema.reply.clone());
+    let refusal = match surface.path.starts_with("/v1/") {
+        true => json!({PROBLEM: {"schema": {"$ref": "#/components/schemas/Problem"}}}),
+        false => json!({JSON: {"schema": {"$ref": "#/components/schemas/Error"}}}),
+    };
+    let mut responses = json!({"200": {"description": "Success", "content": content.clone()}});
+    for (status, about) in errors(surface, schema) {
+        responses[status.as_str()] = json!({"description": about, "content": refusal});
+    }
+    if schema.is_cacheable {
+        responses[StatusCode::NOT_MODIFIED.as_str()] =
+            json!({"description": "The key still has the ETag in `If-None-Match`. The reply has no body"});
+    }
+    // A failed check answers in the form of a successful one.
+    let other = if schema.is_check { merged(content, refusal) } else { refusal };
+    responses["default"] = json!({"description": "Refused. `hint` says what to do", "content": other});
+    responses
+}
+
+fn merged(mut content: Value, other: Value) -> Value {
+    if let (Some(content), Value::Object(other)) = (content.as_object_mut(), other) {
+        for (kind, schema) in other {
+            content.entry(kind).or_insert(schema);
+        }
+    }
+    content
+}
+
+/// The refusals that this request is likely to get, and what they mean.
+fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
+    let has = |name: &str| surface.query.iter().any(|param| param.name == name);
+    let is_served_always = surface.terms.limit == Limit::None;
+    let all = [
+        (true, StatusCode::BAD_REQUEST, "The request is invalid"),
+        (surface.terms.right != Right::None, StatusCode::UNAUTHORIZED, "A login is required"),
+        (surface.terms.right != Right::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
+        (surface.parameter().is_some(), StatusCode::NOT_FOUND, "Nothing has this name"),
+        (
+            schema.may_conflict,
+            StatusCode::CONFLICT,
+            "Another client holds it, or the value is not an integer",
+        ),
+        (has("since") || has("revision"), StatusCode::GONE, "The history is compacted"),
+        (schema.is_conditional, StatusCode::PRECONDITION_FAILED, "The condition does not hold"),
+        (schema.body.is_some(), StatusCode::PAYLOAD_TOO_LARGE, "The body is too large"),
+        (!is_served_always, StatusCode::TOO_MANY_REQUESTS, "The node is overloaded"),
+        (!is_served_always, StatusCode::SERVICE_UNAVAILABLE, "Ask another node, or retry"),
+        (has("timeout"), StatusCode::GATEWAY_TIMEOUT, "The time is over. The outcome of a write is unknown"),
+        (surface.changes_cluster(), StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
+    ];
+    all.into_iter().filter_map(|(applies, status, about)| applies.then_some((status, about))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::txn;
+
+    /// Handlers read their parameters from the table, so the description has what they read.
+    #[test]
+    fn each_route_and_parameter_is_described() {
+        let document = document(true);
+        let mut operations = Vec::new();
+        for surface in HTTP {
+            let operation = &document["paths"][surface.path][surface.method.as_str().to_lowercase()];
+            operations.push(operation["operationId"].as_str().expect("described"));
+            let named = |name: &str| {
+                let parameters = operation["parameters"].as_array().expect("a list");
+                parameters.iter().any(|parameter| parameter["name"] == name)
+            };
+            for param in surface.query {
+                assert!(named(param.name), "{} of {}", param.name, surface.path);
+            }
+            assert!(surface.parameter().is_none_or(named), "the parameter in {}", surface.path);
+            let success = &operation["responses"]["200"]["content"];
+            assert!(success.as_object().is_some_and(|content| !content.is_empty()), "{}", surface.path);
+        }
+        operations.sort_unstable();
+        operations.dedup();
+        assert_eq!(operations.len(), HTTP.len(), "an id is there twice");
+        let plain = super::document(false);
+        assert!(plain["paths"].as_object().expect("paths").keys().all(|path| !path.starts_with(LAB_PREFIX)));
+    }
+
+    /// Generators of clients fail at the schema `true`, and read `{}`.
+    #[test]
+    fn no_schema_is_a_boolean() {
+        fn check(value: &Value, path: &str) {
+            let is_flag = ["/required", "/additionalProperties"].iter().any(|flag| path.ends_with(flag));
+            match value {
+                Value::Bool(_) => assert!(is_flag, "{path}"),
+                Value::Object(fields) => {
+                    fields.iter().for_each(|(name, field)| check(field, &format!("{path}/{name}")));
+                }
+                Value::Array(items) => items.iter().for_each(|item| check(item, &format!("{path}/-"))),
+                _ => {}
+            }
+        }
+        check(&document(true), "");
+    }
+
+    /// An example of a schema, with all of its fields.
+    fn example(schema: &Value) -> Value {
+        if let Some(value) = schema.get("const") {
+            return value.clone();
+        }
+        if let Some(values) = schema["enum"].as_array().or(schema["anyOf"].as_array()) {
+            let first = values.first().expect("a choice");
+            return if schema["enum"].is_array() { first.clone() } else { example(first) };
+        }
+        match schema["type"].as_str() {
+            Some("object") => {
+                let fields = schema["properties"].as_object().expect("fields");
+                fields
+                    .iter()
+                    .map(|(name, schema)| (name.clone(), example(schema)))
+                    .collect::<Map<_, _>>()
+                    .into()
+            }
+            Some("integer") => json!(1),
+            Some("boolean") => json!(true),
+            // A lease, text in base64, and a key.
+            _ => json!("7f9a"),
+        }
+    }
+
+    #[test]
+    fn each_form_of_a_transaction_is_read() {
+        let body = txn_body();
+        for (list, count) in [("if", 8), ("then", 7), ("else", 7)] {
+            let forms = body["properties"][list]["items"]["anyOf"].as_array().expect("forms");
+            assert_eq!(forms.len(), count);
+            for form in forms {
+                let asked = json!({ list: [example(form)] }).to_string();
+                if let Err(error) = txn::check(&asked.clone().into()) {
+                    panic!("{asked}: {}", error.text());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn replies_have_the_fields_that_are_sent() {
+        let document = document(false);
+        let reply = |path: &str, method: &str| {
+            document["paths"][path][method]["responses"]["200"]["content"][JSON]["schema"].clone()
+        };
+        let key = reply("/key/{key}", "get");
+        assert_eq!(key["properties"]["createRevision"]["type"], "integer", "{key}");
+        let required = key["required"].as_array().expect("fields");
+        assert!(required.contains(&"value".into()) && !required.contains(&"lease".into()), "{key}");
+        let keys = reply("/v1/keys", "get");
+        assert_eq!(keys["properties"]["keys"]["items"]["properties"]["key"]["type"], "string", "{keys}");
+        let problem = &document["components"]["schemas"]["Problem"];
+        assert!(
+            problem["properties"]["hint"].is_object() && problem["properties"]["title"].is_object(),
+            "{problem}"
+        );
+    }
+}

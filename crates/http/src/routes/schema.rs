@@ -1,0 +1,119 @@
+//! What a route takes and returns, for `/openapi.json` and for the tests that try every route.
+
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
+
+use crate::reply::OCTETS;
+
+pub const JSON: &str = "application/json";
+pub const TEXT: &str = "text/plain";
+pub const EVENTS: &str = "text/event-stream";
+
+#[derive(Default)]
+pub struct Schema {
+    /// The schema of a successful reply, by media type.
+    pub(crate) reply: Map<String, Value>,
+    /// The description of the request's body, if it has one.
+    pub(crate) body: Option<Value>,
+    /// The headers that the route reads, each with its description.
+    pub(crate) headers: &'static [(&'static str, &'static str)],
+    pub(crate) is_cacheable: bool,
+    pub(crate) is_conditional: bool,
+    pub(crate) may_conflict: bool,
+    pub(crate) is_check: bool,
+    /// The query and the body of a valid request. Both are empty if the route needs neither.
+    pub example: (&'static str, &'static str),
+}
+
+/// Makes the schemas of replies.
+pub fn generator() -> SchemaGenerator {
+    SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true).for_serialize().into()
+}
+
+/// A reply that is this type as JSON.
+pub fn json<T: JsonSchema>() -> Schema {
+    Schema::default().or(JSON, generator().subschema_for::<T>().into())
+}
+
+/// A page of rows, which are the last field of `Head`.
+pub fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str) -> Schema {
+    let mut page = Value::from(generator().subschema_for::<Head>());
+    page["properties"][field] = json!({"type": "array", "items": generator().subschema_for::<Row>()});
+    if let Some(required) = page["required"].as_array_mut() {
+        required.push(field.into());
+    }
+    Schema::default().or(JSON, page)
+}
+
+/// A reply that is a JSON object whose fields are not described.
+pub fn untyped() -> Schema {
+    Schema::default().or(JSON, any_object())
+}
+
+pub fn any_object() -> Value {
+    json!({"type": "object"})
+}
+
+/// A reply that is text of one of these media types.
+pub fn text(media_types: &[&str]) -> Schema {
+    Schema::default().or_text(media_types)
+}
+
+impl Schema {
+    fn or(mut self, media_type: &str, schema: Value) -> Self {
+        self.reply.insert(media_type.to_owned(), json!({"schema": schema}));
+        self
+    }
+
+    pub(super) fn or_text(self, media_types: &[&str]) -> Self {
+        media_types.iter().fold(self, |schema, media_type| schema.or(media_type, json!({"type": "string"})))
+    }
+
+    /// Without the format, generated clients would take raw bytes for text.
+    pub(super) fn or_bytes(self) -> Self {
+        self.or(OCTETS, json!({"type": "string", "format": "binary"}))
+    }
+
+    /// The request needs a JSON body of this schema.
+    pub(super) fn takes(self, schema: Value) -> Self {
+        Self { body: Some(json!({"content": {JSON: {"schema": schema}}, "required": true})), ..self }
+    }
+
+    /// The body is the value of a key. Only JSON is listed, because generated clients choose the media type by the
+    /// type of their argument, and fail if one may be anything.
+    pub(super) fn takes_value(self, required: bool) -> Self {
+        let about = format!("Any JSON value. With `Content-Type: {OCTETS}`, any bytes");
+        let body = json!({"description": about, "content": {JSON: {"schema": {}}}, "required": required});
+        Self { body: Some(body), ..self }
+    }
+
+    pub(super) fn cacheable(self) -> Self {
+        Self { is_cacheable: true, headers: &[("If-None-Match", "the ETag of an earlier reply")], ..self }
+    }
+
+    pub(super) fn conditional(self) -> Self {
+        let headers = &[
+            ("If-Match", "the key must have this ETag"),
+            ("If-None-Match", "only `*`: the key must not exist"),
+        ];
+        Self { is_conditional: true, headers, ..self }
+    }
+
+    pub(super) fn resumable(self) -> Self {
+        Self { headers: &[("Last-Event-ID", "the id of the last event that the client has seen")], ..self }
+    }
+
+    pub(super) fn may_conflict(self) -> Self {
+        Self { may_conflict: true, ..self }
+    }
+
+    /// A health check, which reports a failure in the form of a success.
+    pub(super) fn check(self) -> Self {
+        Self { is_check: true, ..self }
+    }
+
+    pub(super) fn example(self, query: &'static str, body: &'static str) -> Self {
+        Self { example: (query, body), ..self }
+    }
+}

@@ -1,0 +1,152 @@
+//! Decides which protocol answers a request.
+
+use std::future::ready;
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use futures::FutureExt;
+use futures::future::Either;
+use http::{Request, Response};
+use tower::ServiceExt;
+
+use crate::protocols::{Protocols, while_opening};
+use crate::routes;
+use crate::transport::Application;
+use bellwether_api::terms::Life;
+use bellwether_api::{ReplyBody, RequestBody};
+use bellwether_base::env::net::{Audience, Remote};
+use bellwether_http::routes::{is_on_peer_port, is_probe};
+use bellwether_node::{Node, still_opening};
+
+/// The route of messages between members. All other paths are for clients.
+const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
+
+/// The protocols of the node.
+pub struct Services {
+    clients: Protocols,
+    members: axum::Router,
+}
+
+impl Services {
+    pub fn of(node: &Node) -> Self {
+        let peers =
+            node.peer_service().map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
+        let members = axum::Router::new()
+            .route_service(PEER_ROUTE, peers)
+            .layer(axum::middleware::map_request(refuse_unknown));
+        Self { clients: Protocols::new(node), members }
+    }
+}
+
+async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Response<Body>> {
+    match routes::find_call(request.uri().path()) {
+        Some(_) => Ok(request),
+        None => Err(routes::unknown_call(request.uri().path()).into_http()),
+    }
+}
+
+/// The application of all addresses for clients or members. Its services exist once the node has read its data.
+pub struct Everything(pub Arc<OnceLock<Services>>);
+
+/// The way that a client's request takes.
+enum Destination {
+    Refused(Response<Body>),
+    /// A request for a key over plain HTTP, which is too frequent for the router.
+    Key(bellwether_http::Api),
+    /// A call of etcd's KV service, which is as frequent.
+    Kv(bellwether_etcd::Direct),
+    Router(axum::Router, Arc<Remote>),
+}
+
+impl Everything {
+    fn classify<B>(&self, request: &mut Request<B>, remote: &Arc<Remote>) -> Destination {
+        if remote.audience == Audience::Members && !is_on_peer_port(request.uri().path()) {
+            return Destination::Refused(bellwether_http::only_members());
+        }
+        let Some(Services { clients, .. }) = self.0.get() else {
+            return Destination::Refused(while_opening(request));
+        };
+
+        clients.note_remote(request, remote);
+        if let Some(refusal) = clients.refuse_page(request) {
+            Destination::Refused(refusal)
+        } else if bellwether_http::Api::is_for_a_key(request) {
+            Destination::Key(clients.keys.clone())
+        } else if bellwether_etcd::Direct::takes(request) {
+            Destination::Kv(clients.kv.clone())
+        } else {
+            Destination::Router(clients.router.clone(), remote.clone())
+        }
+    }
+}
+
+impl Application for Everything {
+    fn answer<B: RequestBody>(
+        &self,
+        mut request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        let destination = self.classify(&mut request, remote);
+        async move {
+            match destination {
+                Destination::Refused(refusal) => refusal.map(ReplyBody::from),
+                Destination::Key(api) => api.dispatch(request).await.map(ReplyBody::from),
+                Destination::Kv(kv) => kv.dispatch(request).await,
+                Destination::Router(router, remote) => router.answer(request, &remote).await,
+            }
+        }
+    }
+
+    fn life(&self, path: &str) -> Life {
+        routes::life(path)
+    }
+
+    fn has_socket(&self, path: &str) -> bool {
+        bellwether_etcd::calls::has_socket(path)
+    }
+
+    fn answer_member<B: RequestBody>(
+        &self,
+        request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        match self.0.get() {
+            Some(services) => Either::Left(services.members.answer(request, remote)),
+            None => Either::Right(ready(still_opening().into_http::<Body>().map(ReplyBody::from))),
+        }
+    }
+}
+
+/// The application of `LISTEN_METRICS_URLS`: only health checks and metrics.
+pub struct Probes(pub Arc<OnceLock<Services>>);
+
+impl Application for Probes {
+    fn answer<B: RequestBody>(
+        &self,
+        mut request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        let refused = match self.0.get() {
+            _ if !is_probe(request.uri().path()) => bellwether_http::only_probes(),
+            None => while_opening(&request),
+            Some(Services { clients, .. }) => {
+                clients.note_remote(&mut request, remote);
+                let reply = clients.keys.clone().dispatch(request);
+                return Either::Left(reply.map(|reply| reply.map(ReplyBody::from)));
+            }
+        };
+        Either::Right(ready(refused.map(ReplyBody::from)))
+    }
+
+    fn life(&self, _path: &str) -> Life {
+        Life::Bounded
+    }
+
+    fn answer_member<B: RequestBody>(
+        &self,
+        _request: Request<B>,
+        _remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        ready(bellwether_http::only_probes().map(ReplyBody::from))
+    }
+}

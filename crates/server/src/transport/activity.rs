@@ -1,0 +1,524 @@
+//! Knows what one connection is doing, and decides when the connection must be cut off.
+//!
+//! The stream and the service report what happens: bytes arrived, a request began, a reply was sent. The
+//! connection's task asks for the deadline. For example, a client that connects and sends nothing is cut off
+//! after [`first_byte_timeout`](Limits::first_byte_timeout).
+//!
+//! One mechanism covers the first byte, the head of a request, the pause between requests, and a reply that
+//! nobody reads, for HTTP/1.1 and HTTP/2. No request has to set up and cancel a timer of its own. hyper's
+//! timer for request heads would also end the pause between two requests, which may be much longer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::greeting::Greeting;
+use bellwether_api::limits::Limits;
+
+/// The reason for which a connection was cut off. The texts are labels of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cut {
+    Silent,
+    SlowHead,
+    Idle,
+    SlowRequest,
+    Unread,
+}
+
+impl Cut {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Cut::Silent => "silent_connection",
+            Cut::SlowHead => "slow_head",
+            Cut::Idle => "idle_connection",
+            Cut::SlowRequest => "slow_request",
+            Cut::Unread => "unread_stream",
+        }
+    }
+
+    /// The end of an idle connection is routine. All other reasons count as refusals.
+    pub fn is_refusal(self) -> bool {
+        self != Cut::Idle
+    }
+}
+
+/// The effect of a request on its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A request of a client. It has a deadline, and a stopping server waits for it.
+    Request,
+    /// A question of another member with one answer. It has a deadline, too.
+    Call,
+    /// A stream of another member, which may last forever.
+    Stream,
+    /// A client's request that moves much data. It has no deadline as long as the client reads the reply. A
+    /// stopping server waits for it.
+    Transfer,
+    /// A client's stream, or a call that waits for others. It may also last forever, as long as the client
+    /// reads the reply. A stopping server does not wait for it.
+    Endless,
+}
+
+impl Kind {
+    /// Whether a stopping server waits for the reply.
+    fn is_awaited(self) -> bool {
+        matches!(self, Kind::Request | Kind::Transfer)
+    }
+}
+
+/// The time since which a reply without a deadline has been unread. `None` while the client reads, or while
+/// there is nothing to read.
+#[derive(Clone, Debug, Default)]
+struct Unread(Arc<Mutex<Option<Instant>>>);
+
+/// The number of client requests without a complete reply, over all connections. A draining server waits
+/// until it is zero.
+#[derive(Clone, Debug, Default)]
+pub struct Busy(Arc<AtomicUsize>);
+
+impl Busy {
+    pub fn is_idle(&self) -> bool {
+        self.0.load(Ordering::Acquire) == 0
+    }
+}
+
+/// The state of one connection, shared by its stream, its service and its task.
+pub struct Activity {
+    deadlines: Mutex<Deadlines>,
+    busy: Busy,
+    /// Cancelled when no more requests may begin on this connection.
+    leaving: CancellationToken,
+}
+
+/// The events of one connection and their times. The rules for deadlines depend on nothing else.
+struct Deadlines {
+    heard: bool,
+    /// The time at which the client last sent something, or connected.
+    heard_at: Instant,
+    /// The kind of the connection, once the client has sent its first bytes.
+    greeting: Option<Greeting>,
+    /// For HTTP/1.1 only: the time at which the current request head began.
+    head_since: Option<Instant>,
+    /// The current requests and calls by their number, so the oldest is first.
+    open: BTreeMap<u64, Instant>,
+    next_number: u64,
+    /// The number of current streams of members. They may be endless, so they have no deadline here.
+    streams: usize,
+    /// The current transfers and endless replies of clients, by their number.
+    endless: BTreeMap<u64, Unread>,
+    /// The time at which the connection became idle, because its last request, call or stream ended.
+    idle_since: Instant,
+}
+
+impl Activity {
+    /// `draining` is cancelled when the server stops.
+    pub fn new(busy: Busy, draining: &CancellationToken) -> Arc<Self> {
+        Arc::new(Self {
+            deadlines: Mutex::new(Deadlines::new(Instant::now())),
+            busy,
+            leaving: draining.child_token(),
+        })
+    }
+
+    /// Notes that the client has sent something.
+    pub fn heard(&self) {
+        self.deadlines.lock().heard(Instant::now());
+    }
+
+    /// The time at which the client last sent something, or connected.
+    pub fn heard_at(&self) -> Instant {
+        self.deadlines.lock().heard_at
+    }
+
+    /// Notes how the connection began.
+    pub fn speaks(&self, greeting: Greeting) {
+        self.deadlines.lock().speaks(greeting);
+    }
+
+    /// Notes that a request's head is complete. The request ends when the guard is dropped.
+    pub fn begin(self: &Arc<Self>, kind: Kind) -> Guard {
+        let unread = matches!(kind, Kind::Transfer | Kind::Endless).then(Unread::default);
+        let mut deadlines = self.deadlines.lock();
+        // h2 returns a request as soon as its bytes have arrived, so their time is the time of the request.
+        let now = if deadlines.is_http2() { deadlines.heard_at } else { Instant::now() };
+        let number = deadlines.begin(kind, unread.as_ref(), now);
+        drop(deadlines);
+        if kind.is_awaited() {
+            self.busy.0.fetch_add(1, Ordering::AcqRel);
+        }
+        Guard { activity: self.clone(), number, kind, unread }
+    }
+
+    /// Tells the client that this connection ends, and lets the connection end.
+    pub fn leave(&self) {
+        self.leaving.cancel();
+    }
+
+    /// Returns after [`Activity::leave`], or when the server stops.
+    pub async fn left(&self) {
+        self.leaving.cancelled().await;
+    }
+
+    /// The number of current requests, calls and endless replies.
+    pub fn under_way(&self) -> usize {
+        let deadlines = self.deadlines.lock();
+        deadlines.open.len() + deadlines.endless.len()
+    }
+
+    /// Whether the connection speaks HTTP/2.
+    pub fn is_http2(&self) -> bool {
+        self.deadlines.lock().is_http2()
+    }
+
+    /// Whether the other end is a member.
+    pub fn is_member(&self) -> bool {
+        self.deadlines.lock().is_member()
+    }
+
+    /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
+    /// (`full`), idle connections are closed earlier.
+    pub fn check(&self, limits: &Limits, full: bool) -> Result<Instant, Cut> {
+        self.deadlines.lock().check(Instant::now(), limits, full)
+    }
+}
+
+impl Deadlines {
+    fn new(now: Instant) -> Self {
+        Self {
+            heard: false,
+            heard_at: now,
+            greeting: None,
+            head_since: None,
+            open: BTreeMap::new(),
+            next_number: 0,
+            streams: 0,
+            endless: BTreeMap::new(),
+            idle_since: now,
+        }
+    }
+
+    fn is_http2(&self) -> bool {
+        matches!(self.greeting, Some(Greeting::Http2 | Greeting::Member))
+    }
+
+    fn is_member(&self) -> bool {
+        self.greeting == Some(Greeting::Member)
+    }
+
+    fn heard(&mut self, now: Instant) {
+        self.heard = true;
+        self.heard_at = now;
+        if !self.is_http2() && self.open.is_empty() && self.endless.is_empty() {
+            self.head_since.get_or_insert(now);
+        }
+    }
+
+    fn speaks(&mut self, greeting: Greeting) {
+        self.greeting = Some(greeting);
+        if self.is_http2() {
+            self.head_since = None;
+        }
+    }
+
+    /// Returns the number of the request, or `None` for a member's stream.
+    fn begin(&mut self, kind: Kind, unread: Option<&Unread>, now: Instant) -> Option<u64> {
+        self.head_since = None;
+        let number = self.next_number;
+        self.next_number += 1;
+        match kind {
+            Kind::Stream => {
+                self.streams += 1;
+                return None;
+            }
+            Kind::Transfer | Kind::Endless => {
+                self.endless.extend(unread.map(|unread| (number, unread.clone())));
+            }
+            Kind::Request | Kind::Call => drop(self.open.insert(number, now)),
+        }
+        Some(number)
+    }
+
+    /// Gives a request the deadline of a transfer.
+    fn become_transfer(&mut self, number: u64, unread: Unread) {
+        self.open.remove(&number);
+        self.endless.insert(number, unread);
+    }
+
+    fn end(&mut self, number: Option<u64>, now: impl FnOnce() -> Instant) {
+        match number {
+            Some(number) => {
+                if self.open.remove(&number).is_none() {
+                    self.endless.remove(&number);
+                }
+            }
+            None => self.streams -= 1,
+        }
+        if self.open.is_empty() && self.endless.is_empty() && self.streams == 0 {
+            self.idle_since = now();
+        }
+    }
+
+    /// The time by which the current work must end, and the reason to cut the connection off then. `None`
+    /// means no deadline.
+    fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, Cut)> {
+        let slow =
+            self.open.first_key_value().map(|(_, began)| (*began + limits.request_life, Cut::SlowRequest));
+        let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
+        let unread = unread.map(|since| (since + limits.unread_timeout, Cut::Unread));
+        if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
+            return Some(first);
+        }
+        if self.streams > 0 || !self.endless.is_empty() {
+            return None;
+        }
+        if !self.heard {
+            return Some((self.heard_at + limits.first_byte_timeout, Cut::Silent));
+        }
+        if let Some(since) = self.head_since {
+            return Some((since + limits.header_read_timeout, Cut::SlowHead));
+        }
+        let idle = match full && !self.is_member() {
+            true => limits.idle_timeout_when_full,
+            // Pings detect a client that is gone.
+            false if self.is_http2() => return None,
+            false => limits.idle_timeout,
+        };
+        Some((self.idle_since + idle, Cut::Idle))
+    }
+
+    fn check(&self, now: Instant, limits: &Limits, full: bool) -> Result<Instant, Cut> {
+        // A deadline may move closer when a request head begins, so the task never sleeps for long.
+        let soon = now + limits.check_interval();
+        match self.deadline(limits, full) {
+            Some((at, cut)) if at <= now => Err(cut),
+            Some((at, _)) => Ok(at.min(soon)),
+            None => Ok(soon),
+        }
+    }
+}
+
+/// One current request, call or stream.
+pub struct Guard {
+    activity: Arc<Activity>,
+    /// `None` for a member's stream.
+    number: Option<u64>,
+    kind: Kind,
+    /// Set only for a transfer or an endless reply.
+    unread: Option<Unread>,
+}
+
+impl Guard {
+    /// From now on, the request may last as long as the client reads its reply.
+    pub fn become_transfer(&mut self) {
+        if let (Some(number), None) = (self.number, &self.unread) {
+            let unread = self.unread.insert(Unread::default()).clone();
+            self.activity.deadlines.lock().become_transfer(number, unread);
+        }
+    }
+
+    /// Notes that the client has room for more of the reply, so it has read the last part.
+    pub fn asked_for_more(&self) {
+        if let Some(unread) = &self.unread {
+            *unread.0.lock() = None;
+        }
+    }
+
+    /// Notes that a part of the reply is on its way to the client.
+    pub fn sent(&self) {
+        if let Some(unread) = &self.unread {
+            *unread.0.lock() = Some(Instant::now());
+        }
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.activity.deadlines.lock().end(self.number, Instant::now);
+        if self.kind.is_awaited() {
+            self.activity.busy.0.fetch_sub(1, Ordering::AcqRel);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use axum::body::Body;
+
+    use super::*;
+    use crate::transport::reply::Tracked;
+    use bellwether_api::ReplyBody;
+
+    /// The time after which `deadlines` causes a cut if nothing happens, and the reason. The function calls
+    /// `check` as a connection does, but does not wait.
+    fn cut_after(deadlines: &Deadlines, start: Instant) -> (Duration, Cut) {
+        let mut now = start;
+        loop {
+            match deadlines.check(now, &Limits::default(), false) {
+                Ok(again) => now = again,
+                Err(cut) => return (now - start, cut),
+            }
+        }
+    }
+
+    fn begin(deadlines: &mut Deadlines, kind: Kind, now: Instant) -> Option<u64> {
+        deadlines.begin(kind, Some(&Unread::default()), now)
+    }
+
+    #[test]
+    fn each_phase_has_its_own_deadline() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        let mut deadlines = Deadlines::new(now);
+        assert_eq!(cut_after(&deadlines, now), (limits.first_byte_timeout, Cut::Silent));
+        deadlines.heard(now);
+        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, Cut::SlowHead));
+        let number = begin(&mut deadlines, Kind::Request, now);
+        assert_eq!(cut_after(&deadlines, now), (limits.request_life, Cut::SlowRequest));
+        deadlines.end(number, || now);
+        assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, Cut::Idle));
+        deadlines.heard(now);
+        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, Cut::SlowHead));
+    }
+
+    #[test]
+    fn trickled_bytes_do_not_put_off_the_head_deadline() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        let mut deadlines = Deadlines::new(now);
+        deadlines.heard(now);
+        deadlines.heard(now + limits.header_read_timeout / 2);
+        assert_eq!(deadlines.check(now + limits.header_read_timeout, &limits, false), Err(Cut::SlowHead));
+    }
+
+    #[test]
+    fn a_stuck_request_is_not_hidden_by_lively_ones() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        let mut deadlines = Deadlines::new(now);
+        begin(&mut deadlines, Kind::Request, now);
+        for second in 1..limits.request_life.as_secs() {
+            let later = now + Duration::from_secs(second);
+            let lively = begin(&mut deadlines, Kind::Request, later);
+            deadlines.end(lively, || later);
+            assert!(deadlines.check(later, &limits, false).is_ok());
+        }
+        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(Cut::SlowRequest));
+    }
+
+    #[test]
+    fn at_the_limit_idle_clients_make_room_and_members_stay() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        let ended = |greeting, kind| {
+            let mut deadlines = Deadlines::new(now);
+            deadlines.heard(now);
+            deadlines.speaks(greeting);
+            let number = begin(&mut deadlines, kind, now);
+            deadlines.end(number, || now);
+            deadlines
+        };
+        let soon = now + limits.idle_timeout_when_full;
+        assert_eq!(ended(Greeting::Http2, Kind::Request).check(soon, &limits, true), Err(Cut::Idle));
+        assert_eq!(ended(Greeting::Http2, Kind::Endless).check(soon, &limits, true), Err(Cut::Idle));
+        assert!(ended(Greeting::Http2, Kind::Request).check(soon, &limits, false).is_ok());
+        assert!(ended(Greeting::Member, Kind::Call).check(soon, &limits, true).is_ok());
+    }
+
+    #[test]
+    fn a_members_question_has_a_deadline_and_its_stream_has_none() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        let mut deadlines = Deadlines::new(now);
+        begin(&mut deadlines, Kind::Stream, now);
+        assert!(deadlines.check(now + limits.request_life * 10, &limits, false).is_ok());
+        begin(&mut deadlines, Kind::Call, now);
+        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(Cut::SlowRequest));
+    }
+
+    #[test]
+    fn streams_may_last_and_do_not_count_as_busy() {
+        let limits = Limits::default();
+        let busy = Busy::default();
+        let activity = Activity::new(busy.clone(), &CancellationToken::new());
+        let call = activity.begin(Kind::Stream);
+        let later = Instant::now() + limits.request_life * 10;
+        assert!(activity.deadlines.lock().check(later, &limits, false).is_ok());
+        assert!(busy.is_idle());
+        let request = activity.begin(Kind::Request);
+        assert!(!busy.is_idle());
+        drop((request, call));
+        assert!(busy.is_idle());
+    }
+
+    #[test]
+    fn an_endless_reply_may_last_while_it_is_read() {
+        let limits = Limits::default();
+        let busy = Busy::default();
+        let activity = Activity::new(busy.clone(), &CancellationToken::new());
+        let watch = activity.begin(Kind::Endless);
+        let other = activity.begin(Kind::Endless);
+        assert!(busy.is_idle() && activity.under_way() == 2);
+        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, true);
+        assert!(check(limits.request_life * 10).is_ok());
+        watch.sent();
+        other.sent();
+        other.asked_for_more();
+        assert!(check(limits.unread_timeout / 2).is_ok());
+        assert_eq!(check(limits.unread_timeout), Err(Cut::Unread));
+        watch.asked_for_more();
+        assert!(check(limits.unread_timeout).is_ok());
+        // A request on the same connection keeps its own deadline.
+        let _request = activity.begin(Kind::Request);
+        assert_eq!(check(limits.request_life), Err(Cut::SlowRequest));
+    }
+
+    #[test]
+    fn a_transfer_may_last_while_it_is_read_and_counts_as_busy() {
+        let limits = Limits::default();
+        let busy = Busy::default();
+        let activity = Activity::new(busy.clone(), &CancellationToken::new());
+        let backup = activity.begin(Kind::Transfer);
+        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
+        assert!(check(limits.request_life * 10).is_ok());
+        backup.sent();
+        assert_eq!(check(limits.unread_timeout), Err(Cut::Unread));
+        assert!(!busy.is_idle());
+        drop(backup);
+        assert!(busy.is_idle());
+    }
+
+    #[test]
+    fn a_long_reply_to_a_request_may_last_while_it_is_read() {
+        let limits = Limits::default();
+        let activity = Activity::new(Busy::default(), &CancellationToken::new());
+        let reply = |body| Tracked::new(body, activity.begin(Kind::Request));
+        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
+        let _long = reply(ReplyBody::Transfer(Body::empty()));
+        assert!(check(limits.request_life * 10).is_ok());
+        let _other = reply(Body::empty().into());
+        assert_eq!(check(limits.request_life), Err(Cut::SlowRequest));
+    }
+
+    #[test]
+    fn an_endless_reply_leaves_nothing_behind() {
+        let limits = Limits::default();
+        let activity = Activity::new(Busy::default(), &CancellationToken::new());
+        activity.heard();
+        activity.speaks(Greeting::Http2);
+        let watch = activity.begin(Kind::Endless);
+        watch.sent();
+        drop(watch);
+        let later = Instant::now() + limits.idle_timeout;
+        assert_eq!(activity.deadlines.lock().check(later, &limits, true), Err(Cut::Idle));
+        assert!(
+            activity.deadlines.lock().check(later, &limits, false).is_ok(),
+            "pings tell whether it lives"
+        );
+    }
+}

@@ -1,0 +1,372 @@
+//! Serves one connection: HTTP/1.1 by hyper, which may become a [`websocket`](super::websocket), or
+//! [`http2`]. The bytes come through a [`Watched`] stream, and [`Activity`] sets the deadlines.
+//!
+//! The connection of a client stays on its serving thread. The connection of a member moves to the core when
+//! the member has identified itself, because messages between members must not wait behind the work of
+//! clients.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::FutureExt;
+use futures::future::Either;
+use http::uri::Authority;
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tokio::runtime::{self, Handle};
+
+use super::activity::{Activity, Cut, Kind};
+use super::greeting::{Greeting, Watched};
+use super::leftover::lend;
+use super::reply::Tracked;
+use super::websocket::Socket;
+use super::{Application, Door, DoorSecurity, FLUSH_TIMEOUT, Life, RequestBody, Server, http2};
+use bellwether_api::ReplyBody;
+use bellwether_api::event_source;
+use bellwether_api::limits::Limits;
+use bellwether_base::env::net::{Audience, BoxStream, Remote};
+use bellwether_base::env::threads::run_on;
+use bellwether_base::env::tls::TlsPeer;
+use bellwether_base::env::{Security, Tls};
+
+/// A connection that was accepted.
+pub struct Arrival {
+    pub stream: BoxStream,
+    pub address: SocketAddr,
+    pub door: Door,
+    /// The runtime that accepted the connection.
+    pub accepted_on: runtime::Id,
+    /// True if the limit of connections had been reached. As long as that lasts, a client on this connection
+    /// gets 503, and a member is served.
+    pub full: bool,
+}
+
+/// Serves one connection until it ends or is cut off.
+pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activity: Arc<Activity>) {
+    let Arrival { stream, address, door, accepted_on, full } = arrival;
+    let is_here = Handle::current().id() == accepted_on;
+    let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
+    let mut io = Watched::new(stream, activity.clone(), &server.metrics);
+    let identified = tokio::select! {
+        biased;
+        identified = under_deadlines(&server, &activity, identify(&mut io, &server, door)) => identified,
+        // A client that has sent nothing yet has no current request.
+        () = server.ending.draining.cancelled() => return,
+    };
+    let (greeting, shown) = match identified {
+        Some(Ok(identified)) => identified,
+        Some(Err(error)) if is_refusal(&error) => {
+            server.metrics.refuse("strangers");
+            tracing::warn!(%address, "Connection rejected: {error}");
+            return;
+        }
+        // The client is gone, or has sent nothing in time.
+        _ => return,
+    };
+    let must_be_secure = door.security == DoorSecurity::ByCertificate
+        && server.security.tls.as_ref().is_some_and(Tls::is_for_clients);
+    let lacks_tls = must_be_secure && shown.is_none();
+    let certificate = shown.and_then(|shown| shown.certificate);
+    let tls = server.security.tls.clone().zip(certificate.clone());
+    let user = tls.as_ref().and_then(|(tls, certificate)| tls.user_of(certificate));
+    let remote = Remote { user, certificate, audience: door.audience, ..Remote::new(address) };
+    let remote = Arc::new(remote);
+    let requests = Requests { server, activity, full, greeting, remote, lacks_tls };
+    let serving = serve(io, requests);
+    match tls {
+        None => serving.await,
+        Some((tls, certificate)) => tokio::select! {
+            () = serving => {}
+            () = tls.until_revoked(&certificate) => tracing::warn!(%address, "Closed a connection, because its certificate is no longer trusted"),
+        },
+    }
+}
+
+async fn serve<A: Application>(io: Watched, requests: Requests<A>) {
+    match requests.greeting {
+        Greeting::Http1 => requests.under_deadlines(http1(io, &requests)).await,
+        Greeting::Http2 => requests.under_deadlines(http2::serve(io, &requests)).await,
+        Greeting::Member => {
+            let core = requests.server.threads.core();
+            let serve = async move {
+                let Ok(io) = io.adopt() else { return };
+                requests.under_deadlines(http2::serve(io, &requests)).await;
+            };
+            // An error means that this process is ending.
+            let _ = run_on(&core, serve).await;
+        }
+    }
+}
+
+/// Finds out whether a client or a member has connected. A member must prove its identity.
+async fn identify<A: Application>(
+    io: &mut Watched,
+    server: &Server<A>,
+    door: Door,
+) -> io::Result<(Greeting, Option<TlsPeer>)> {
+    let Security { secret, tls, .. } = &server.security;
+    let shown = io.secure(tls.as_ref().filter(|_| door.security != DoorSecurity::Plain)).await?;
+    let greeting = io.greeting(&server.metrics).await?;
+    let came_as_member = shown.as_ref().map(|shown| shown.is_member);
+    match (greeting, came_as_member) {
+        (Greeting::Member, _) if door.audience == Audience::Clients => {
+            return Err(stranger("this address is for clients: PEERS must name the addresses for members"));
+        }
+        (Greeting::Member, None) if tls.is_some() => {
+            return Err(stranger("members must use TLS: set PEER_CERT_FILE or CERT_FILE on every node"));
+        }
+        (Greeting::Member, Some(false)) | (Greeting::Http1 | Greeting::Http2, Some(true)) => {
+            return Err(stranger(
+                "the TLS handshake and the first bytes disagree whether this is a member or a client",
+            ));
+        }
+        (Greeting::Member, _) => {
+            if let Some(secret) = secret {
+                secret.verify(io, shown.as_ref().map(|shown| &shown.binding)).await?;
+            }
+        }
+        _ => {}
+    }
+    Ok((greeting, shown))
+}
+
+fn stranger(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, why)
+}
+
+/// Whether the error means that the other end was refused, and not that it disconnected. rustls reports its
+/// refusals as invalid data.
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
+}
+
+/// The result of `work`, or `None` if the connection must be cut off first.
+async fn under_deadlines<A, T>(
+    server: &Server<A>,
+    activity: &Activity,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let mut work = pin!(work);
+    let mut check = pin!(tokio::time::sleep(server.limits.check_interval()));
+    loop {
+        tokio::select! {
+            biased;
+            done = work.as_mut() => return Some(done),
+            () = check.as_mut() => match activity.check(&server.limits, server.is_full()) {
+                Ok(again) => check.as_mut().reset(again),
+                // A client may be sending a request at this moment. It must learn that the server has not
+                // accepted the request.
+                Err(Cut::Idle) if activity.is_http2() => {
+                    activity.leave();
+                    return tokio::time::timeout(FLUSH_TIMEOUT, work.as_mut()).await.ok();
+                }
+                Err(cut) => {
+                    if cut.is_refusal() {
+                        server.metrics.refuse(cut.as_str());
+                    }
+                    return None;
+                }
+            },
+            () = server.ending.closing.cancelled() => {
+                if activity.is_member() {
+                    return None;
+                }
+                return tokio::time::timeout(FLUSH_TIMEOUT, work.as_mut()).await.ok();
+            }
+        }
+    }
+}
+
+async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        // `Activity` limits the time for heads. hyper's timer would also cut idle connections.
+        .header_read_timeout(None)
+        .max_buf_size(requests.limits().max_header_bytes)
+        .max_headers(requests.limits().max_headers);
+    let opened = Mutex::new(None);
+    let service = service_fn(|mut request| {
+        if let Some((socket, reply)) = requests.open_socket(&mut request) {
+            *opened.lock() = Some(socket);
+            return Either::Left(std::future::ready(Ok(reply)));
+        }
+        let (request, leftover) = lend(request);
+        let answer = requests.answer(request);
+        Either::Right(async move {
+            let mut response = answer.await;
+            if !leftover.drain().await {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(response)
+        })
+    });
+    {
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service).with_upgrades());
+        // Errors come from the client (resets, broken requests), and hyper has already answered them.
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => {}
+            () = requests.draining() => {
+                connection.as_mut().graceful_shutdown();
+                let _ = connection.await;
+            }
+        }
+    }
+    if let Some(socket) = opened.into_inner() {
+        // On the heap, because few connections need its state.
+        Box::pin(socket.serve(requests)).await;
+    }
+}
+
+/// Handles the requests of one connection.
+pub struct Requests<A> {
+    server: Arc<Server<A>>,
+    activity: Arc<Activity>,
+    full: bool,
+    greeting: Greeting,
+    remote: Arc<Remote>,
+    /// True if a client speaks plaintext although it must use TLS.
+    lacks_tls: bool,
+}
+
+impl<A: Application> Requests<A> {
+    async fn under_deadlines(&self, speaking: impl Future<Output = ()>) {
+        under_deadlines(&self.server, &self.activity, speaking).await;
+    }
+
+    pub fn limits(&self) -> &Limits {
+        &self.server.limits
+    }
+
+    pub fn activity(&self) -> &Activity {
+        &self.activity
+    }
+
+    /// Returns when no more requests may begin.
+    pub async fn draining(&self) {
+        self.activity.left().await;
+    }
+
+    /// Passes one request to the application. Counts the request until its reply has been sent.
+    pub fn answer<B: RequestBody>(
+        &self,
+        request: Request<B>,
+    ) -> impl Future<Output = Response<Tracked>> + Send + 'static + use<A, B> {
+        let guard = self.activity.begin(self.kind(&request));
+        let app = &self.server.app;
+        // The future is on the heap, because its state is large and would be moved several times.
+        let answer = match self.refusal(&request) {
+            Some(refusal) => Either::Left(std::future::ready(refusal)),
+            None if self.greeting == Greeting::Member => {
+                Either::Right(app.answer_member(request, &self.remote).boxed())
+            }
+            None => Either::Right(app.answer(request, &self.remote).boxed()),
+        };
+        answer.map(|response| response.map(|body| Tracked::new(body, guard)))
+    }
+
+    /// Opens a WebSocket if the client asks for one where the application has one.
+    fn open_socket(&self, request: &mut Request<Incoming>) -> Option<(Socket, Response<Tracked>)> {
+        if !self.server.app.has_socket(request.uri().path()) {
+            return None;
+        }
+        let (socket, reply) = Socket::open(request)?;
+        let guard = self.activity.begin(Kind::Request);
+        Some((socket, reply.map(|()| Tracked::new(Body::empty().into(), guard))))
+    }
+
+    /// The kind depends only on the path, because any client can send a header to make its connection last
+    /// forever.
+    fn kind<B>(&self, request: &Request<B>) -> Kind {
+        let path = request.uri().path();
+        match (self.greeting, self.server.app.life(path)) {
+            (Greeting::Member, Life::Bounded) => Kind::Call,
+            (Greeting::Member, Life::Transfer | Life::Client) => Kind::Stream,
+            (Greeting::Http1 | Greeting::Http2, Life::Bounded) => Kind::Request,
+            (Greeting::Http1 | Greeting::Http2, Life::Transfer) => Kind::Transfer,
+            (Greeting::Http1 | Greeting::Http2, Life::Client) => Kind::Endless,
+        }
+    }
+
+    /// The refusal of a client's request, if the request is malformed or the limits are reached.
+    fn refusal<B>(&self, request: &Request<B>) -> Option<Response<ReplyBody>> {
+        match self.greeting {
+            Greeting::Member => return None,
+            Greeting::Http1 => {
+                if let Some((status, text)) = malformed(request) {
+                    return Some(refusal(status, text));
+                }
+            }
+            Greeting::Http2 => {}
+        }
+        if self.lacks_tls {
+            return Some(refusal(StatusCode::BAD_REQUEST, LACKS_TLS));
+        }
+        if self.full && self.server.is_full() {
+            self.server.metrics.refuse("connections");
+            let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_CONNECTIONS);
+            reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            return Some(reply);
+        }
+        if self.activity.under_way() > self.limits().max_streams as usize {
+            self.server.metrics.refuse("streams");
+            return Some(later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS));
+        }
+        None
+    }
+}
+
+const TOO_MANY_CONNECTIONS: &str = r#"{"error":"Too many connections","outcome":"not_applied","hint":"this node has reached its maximum of connections; reuse connections, or try another node"}"#;
+const TOO_MANY_STREAMS: &str = r#"{"error":"Too many streams on one connection","outcome":"not_applied","hint":"end some watches or waiting calls, or open another connection"}"#;
+
+const LACKS_TLS: &str =
+    r#"{"error":"This port speaks TLS","outcome":"not_applied","hint":"write https:// instead of http://"}"#;
+const WRONG_HOST: &str = r#"{"error":"Bad request","outcome":"not_applied","hint":"an HTTP/1.1 request needs one Host header, with the host and port of the node"}"#;
+const UNKNOWN_CODING: &str = r#"{"error":"Not implemented","outcome":"not_applied","hint":"the only supported Transfer-Encoding is chunked"}"#;
+
+/// The reason for which a readable request of HTTP/1.1 must not be answered (RFC 9112, sections 3.2 and 6.1).
+fn malformed<B>(request: &Request<B>) -> Option<(StatusCode, &'static str)> {
+    let headers = request.headers();
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let is_host = |host: &HeaderValue| host.is_empty() || Authority::try_from(host.as_bytes()).is_ok();
+    let has_host = match (hosts.next(), hosts.next()) {
+        (Some(host), None) => is_host(host),
+        (None, None) => request.version() < Version::HTTP_11,
+        _ => false,
+    };
+    let is_known = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
+    match has_host {
+        false => Some((StatusCode::BAD_REQUEST, WRONG_HOST)),
+        true if headers.get_all(header::TRANSFER_ENCODING).iter().all(is_known) => None,
+        true => Some((StatusCode::NOT_IMPLEMENTED, UNKNOWN_CODING)),
+    }
+}
+
+/// A refusal that the client may retry after a second.
+fn later<B>(request: &Request<B>, status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+    if event_source::has_sent(request) {
+        let mut response = event_source::refusal(text, 1, None);
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        return response.map(ReplyBody::from);
+    }
+    let mut response = refusal(status, text);
+    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    response
+}
+
+fn refusal(status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+    let mut response = Response::new(Body::from(text).into());
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    response
+}

@@ -1,0 +1,286 @@
+//! The accept loop, its limits, and the graceful end.
+//!
+//! [`serve`] owns the listeners and the task of every connection. Clients, members and scrapers share one
+//! port: the first bytes of a connection tell whether it speaks HTTP/1.1 or HTTP/2, and whether it comes from
+//! a client or from another member ([`greeting`]).
+//!
+//! - [`connection`] runs a connection on the right thread.
+//! - [`activity`] knows what a connection is doing, and its deadline.
+//! - [`frames`] checks the frames of HTTP/2 clients.
+//! - [`websocket`] turns WebSockets into requests.
+//!
+//! `axum::serve` would not do, because it has no timers and no limits. Ours are in [`bellwether_api::limits`].
+//!
+//! The [`Application`] decides what a request means, how large its body may be, and how many requests run
+//! at once, because only the application knows which routes are for clients. The limits of this module exempt
+//! members: beyond the limit of connections, a reserve ([`reserve`]) serves only members, and their streams
+//! have no deadline. Some calls of clients may also last forever, and downloads as long as they take
+//! ([`Life`]). They have none of these rights, and the client must read their replies.
+//!
+//! The server ends in two steps. While it drains, it accepts no connections and lets the current requests
+//! finish, within a time limit. Then it closes: it flushes the replies that are written, and drops the rest.
+
+mod activity;
+mod connection;
+mod frames;
+mod greeting;
+mod http2;
+mod leftover;
+mod reply;
+mod reserve;
+#[cfg(test)]
+mod tests;
+mod websocket;
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::TryFutureExt;
+use futures::future::select_all;
+use http::{Request, Response};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use activity::{Activity, Busy};
+use bellwether_api::limits::Limits;
+use bellwether_api::terms::Life;
+use bellwether_api::{ReplyBody, RequestBody};
+use bellwether_base::env::net::{Audience, BoxStream, Listener, Remote};
+use bellwether_base::env::{Security, Threads};
+use bellwether_base::metrics::Metrics;
+use connection::Arrival;
+use reserve::Reserve;
+
+/// The pause after a failed accept, which usually means that no file descriptor is free. It is long enough
+/// for some connection to end, and short enough to go unnoticed.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The time between two checks of a draining server for remaining requests.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The time for the last bytes of a reply to leave a connection that is being closed.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The two steps of a server's end.
+#[derive(Default)]
+struct Ending {
+    /// New requests are refused, and current requests finish.
+    draining: CancellationToken,
+    /// Replies that are already written are sent, and then every connection closes.
+    closing: CancellationToken,
+}
+
+/// The handler of all requests.
+///
+/// A router can be an application. Frequent requests may bypass the router, because it puts the work of every
+/// request on the heap, in several pieces.
+pub trait Application: Send + Sync + 'static {
+    fn answer<B: RequestBody>(
+        &self,
+        request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<Self, B>;
+
+    /// How long a request to this path may last.
+    fn life(&self, path: &str) -> Life;
+
+    /// Whether clients may send a request to this path over a WebSocket.
+    fn has_socket(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Answers a message of another member, on the core's thread.
+    fn answer_member<B: RequestBody>(
+        &self,
+        request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<Self, B>;
+}
+
+/// Handlers of the router find the [`Remote`] among a request's extensions.
+impl Application for axum::Router {
+    fn answer<B: RequestBody>(
+        &self,
+        mut request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        request.extensions_mut().insert(remote.clone());
+        let reply = tower::Service::call(&mut self.clone(), request);
+        async move { reply.await.unwrap_or_else(|never: Infallible| match never {}).map(ReplyBody::from) }
+    }
+
+    fn life(&self, _path: &str) -> Life {
+        Life::Bounded
+    }
+
+    fn answer_member<B: RequestBody>(
+        &self,
+        request: Request<B>,
+        remote: &Arc<Remote>,
+    ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        self.answer(request, remote)
+    }
+}
+
+/// The rules for connections to one of the server's addresses.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Door {
+    pub audience: Audience,
+    pub security: DoorSecurity,
+}
+
+/// Whether clients speak TLS at an address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DoorSecurity {
+    /// They do if the server has a certificate.
+    #[default]
+    ByCertificate,
+    /// They do not, although the server may have a certificate.
+    Plain,
+    /// They may do either.
+    Both,
+}
+
+/// An address of the server.
+pub struct Entrance {
+    pub listener: Box<dyn Listener>,
+    pub door: Door,
+}
+
+impl From<Box<dyn Listener>> for Entrance {
+    fn from(listener: Box<dyn Listener>) -> Self {
+        Self { listener, door: Door::default() }
+    }
+}
+
+/// Accepts the next connection at any of the addresses. If several have one, the first address wins, so that
+/// members with an address of their own do not wait for clients.
+async fn accept(entrances: &mut [Entrance]) -> io::Result<(BoxStream, SocketAddr, Door)> {
+    let accepting = entrances.iter_mut().map(|Entrance { listener, door }| {
+        let door = *door;
+        listener.accept().map_ok(move |(stream, address)| (stream, address, door))
+    });
+    select_all(accepting).await.0
+}
+
+/// The state that all connections of one server share.
+struct Server<A> {
+    app: A,
+    limits: Limits,
+    metrics: Arc<Metrics>,
+    busy: Busy,
+    threads: Threads,
+    security: Security,
+    /// The number of open connections.
+    open: AtomicUsize,
+    ending: Ending,
+}
+
+impl<A> Server<A> {
+    fn set_open(&self, connections: usize) {
+        self.open.store(connections, Ordering::Relaxed);
+        self.metrics.connections.set(i64::try_from(connections).unwrap_or(i64::MAX));
+    }
+
+    /// Every request checks this, so that a client on a reserve connection is served again when others have
+    /// left.
+    fn is_full(&self) -> bool {
+        self.open.load(Ordering::Relaxed) > self.limits.max_connections
+    }
+}
+
+/// Serves `app` at the `entrances` until `shutdown` resolves, and then drains. Returns when every connection
+/// is closed. The connections are spread over the serving threads.
+pub async fn serve<A: Application>(
+    mut entrances: Vec<Entrance>,
+    app: A,
+    limits: Limits,
+    metrics: Arc<Metrics>,
+    threads: Threads,
+    security: Security,
+    shutdown: impl Future<Output = ()> + Send,
+) -> io::Result<()> {
+    let (busy, open, ending) = (Busy::default(), AtomicUsize::new(0), Ending::default());
+    let server = Arc::new(Server { app, limits, metrics, busy, threads, security, open, ending });
+    let mut connections = Connections::default();
+    let mut accepts = true;
+    tokio::pin!(shutdown);
+    loop {
+        tokio::select! {
+            biased;
+            () = shutdown.as_mut() => break,
+            Some(_) = connections.tasks.join_next() => {
+                server.set_open(connections.tasks.len());
+            }
+            accepted = accept(&mut entrances) => match accepted {
+                Ok((stream, address, door)) => {
+                    accepts = true;
+                    connections.admit(stream, address, door, &server);
+                }
+                Err(error) => {
+                    // This happens twenty times a second while the error lasts, but it is logged only once.
+                    if std::mem::take(&mut accepts) {
+                        tracing::warn!(%error, "Cannot accept a connection");
+                    }
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                }
+            },
+        }
+    }
+    drop(entrances);
+    drain(&server, connections.tasks).await;
+    Ok(())
+}
+
+/// All connections. The reserve also holds the ones beyond the limit.
+#[derive(Default)]
+struct Connections {
+    tasks: JoinSet<()>,
+    reserve: Reserve,
+}
+
+impl Connections {
+    /// Starts the task of a connection, unless members fill the whole reserve.
+    fn admit<A: Application>(
+        &mut self,
+        stream: BoxStream,
+        address: SocketAddr,
+        door: Door,
+        server: &Arc<Server<A>>,
+    ) {
+        let Limits { max_connections, reserved_connections, .. } = server.limits;
+        let full = self.tasks.len() >= max_connections;
+        if full && !self.reserve.make_room(reserved_connections) {
+            server.metrics.refuse("connections");
+            return;
+        }
+        let activity = Activity::new(server.busy.clone(), &server.ending.draining);
+        let arrival = Arrival { stream, address, door, accepted_on: Handle::current().id(), full };
+        let running = connection::run(arrival, server.clone(), activity.clone());
+        let task = self.tasks.spawn_on(running, &server.threads.next_serving());
+        if full {
+            self.reserve.add(activity, task);
+        }
+        server.set_open(self.tasks.len());
+    }
+}
+
+async fn drain<A>(server: &Server<A>, mut connections: JoinSet<()>) {
+    server.ending.draining.cancel();
+    let deadline = Instant::now() + server.limits.drain_timeout;
+    while !server.busy.is_idle() && Instant::now() < deadline {
+        tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
+    }
+    if !server.busy.is_idle() {
+        tracing::warn!("Closing connections before all requests are finished");
+    }
+    server.ending.closing.cancel();
+    // Every connection limits the time of its own end to `FLUSH_TIMEOUT`.
+    while connections.join_next().await.is_some() {}
+    server.set_open(0);
+}

@@ -1,0 +1,51 @@
+//! Tracks a reply until its last byte has left.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::{Bytes, HttpBody};
+use hyper::body::{Frame, SizeHint};
+
+use super::activity::Guard;
+use bellwether_api::ReplyBody;
+
+/// A reply's body. The request counts as current until this body is dropped.
+pub struct Tracked {
+    body: ReplyBody,
+    guard: Guard,
+}
+
+impl Tracked {
+    pub fn new(body: ReplyBody, mut guard: Guard) -> Self {
+        if matches!(body, ReplyBody::Transfer(_)) {
+            guard.become_transfer();
+        }
+        Self { body, guard }
+    }
+}
+
+impl HttpBody for Tracked {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        // hyper and h2 ask for a frame only when the client has room for more.
+        self.guard.asked_for_more();
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(_))) = frame {
+            self.guard.sent();
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
