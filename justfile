@@ -18,7 +18,7 @@ ci-full *steps:
 
 # Generates the code of the protobuf messages again.
 proto:
-    cargo run --locked --manifest-path crates/protobuf/Cargo.toml --example generate
+    cargo run --locked --manifest-path proto/generator/Cargo.toml --example generate
 
 # Random histories of whole clusters in simulated time.
 sim histories="20":

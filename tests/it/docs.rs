@@ -197,7 +197,7 @@ fn the_sources_that_are_named_exist() {
 /// All files with Rust code.
 pub fn sources() -> Vec<PathBuf> {
     let mut sources = Vec::new();
-    for dir in ["benches", "crates", "src", "tests"] {
+    for dir in ["bench", "crates", "src", "testing", "tests"] {
         find_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir), &mut sources);
     }
     sources

@@ -84,7 +84,7 @@ pub use health::OPENING;
 use memory::Budget;
 use routes::{Found, HttpSurface, KEY_PREFIX};
 pub use value::without_mark;
-/// Only for `benches`.
+/// Only for `bench/parts`.
 #[doc(hidden)]
 pub use value::{parse_json, show};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bellwether::env::planted::Bug;
+use bellwether_base::env::planted::Bug;
 use clap::ValueEnum;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use bellwether::env::planted::Bug;
+use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
 use bellwether_sim::plan::{self, Founding, Plan};

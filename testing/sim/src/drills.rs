@@ -1,12 +1,12 @@
 //! The mutation check: for each bug that can be planted in a node, a plan that provokes the bug.
 //!
-//! A check that never fails proves nothing. So every bug of [`bellwether::env::planted`] runs under a short
+//! A check that never fails proves nothing. So every bug of [`bellwether_base::env::planted`] runs under a short
 //! plan that creates the necessary situation. Some seed of a limited search must fail, and the same seed must
 //! pass without the bug.
 
 use std::time::Duration;
 
-use bellwether::env::planted::Bug;
+use bellwether_base::env::planted::Bug;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 

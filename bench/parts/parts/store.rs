@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use bellwether::proto::log::CommandBatch;
-use bellwether::types::{LogId, LogIndex, Revision};
+use bellwether_base::proto::log::CommandBatch;
+use bellwether_base::types::{LogId, LogIndex, Revision};
 use bellwether_store::{KeyRange, KeyValue, RangeQuery, RangeResult, Reply, Store};
 use bytes::Bytes;
 use tokio::runtime::Runtime;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bellwether::env::planted::Bug;
+use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
 use bellwether_sim::plan::{self, Founding, Plan};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bellwether::env::Net;
+use bellwether_base::env::Net;
 pub use bellwether_check::Failure;
 use bytes::Bytes;
 use http::{HeaderMap, Method};
@@ -70,7 +70,7 @@ impl Request {
         }
     }
 
-    async fn exchange(self, stream: bellwether::env::net::BoxStream) -> Result<Reply, hyper::Error> {
+    async fn exchange(self, stream: bellwether_base::env::net::BoxStream) -> Result<Reply, hyper::Error> {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let driver = tokio::spawn(connection);
         let mut request = http::Request::builder().method(self.method).uri(self.target).header("host", "sim");

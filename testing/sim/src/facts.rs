@@ -1,6 +1,6 @@
 //! Judges reads that are not linearizable.
 //!
-//! The checker in `crates/check` judges linearizable histories. All other reads guarantee less. This module
+//! The checker in `crates/checker` judges linearizable histories. All other reads guarantee less. This module
 //! judges them by the revisions in the replies:
 //!
 //! - A change is a fact: its revision, key and value are the same in the replies of all nodes.

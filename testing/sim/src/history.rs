@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, SystemTime};
 
-use bellwether::env::fake_disk::DiskStats;
-use bellwether::env::{planted, random};
+use bellwether_base::env::fake_disk::DiskStats;
+use bellwether_base::env::{planted, random};
 use bellwether_check::{DEFAULT_STEPS, check};
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;

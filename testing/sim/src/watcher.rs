@@ -7,17 +7,17 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bellwether::env::Net;
-use bellwether::proto::etcdserverpb::kv_client::KvClient;
-use bellwether::proto::etcdserverpb::request_op::Request as Operation;
-use bellwether::proto::etcdserverpb::watch_client::WatchClient;
-use bellwether::proto::etcdserverpb::watch_create_request::FilterType;
-use bellwether::proto::etcdserverpb::watch_request::RequestUnion;
-use bellwether::proto::etcdserverpb::{
+use bellwether_base::env::Net;
+use bellwether_base::proto::etcdserverpb::kv_client::KvClient;
+use bellwether_base::proto::etcdserverpb::request_op::Request as Operation;
+use bellwether_base::proto::etcdserverpb::watch_client::WatchClient;
+use bellwether_base::proto::etcdserverpb::watch_create_request::FilterType;
+use bellwether_base::proto::etcdserverpb::watch_request::RequestUnion;
+use bellwether_base::proto::etcdserverpb::{
     CompactionRequest, PutRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest,
     WatchRequest, WatchResponse,
 };
-use bellwether::proto::mvccpb;
+use bellwether_base::proto::mvccpb;
 use bellwether_check::{Event, Told, Watched, check_watches};
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;

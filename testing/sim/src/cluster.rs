@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bellwether::config::{Config, Settings};
-use bellwether::env::fake_disk::{DiskStats, FakeDisk};
-use bellwether::env::{Security, Threads, Workers, World};
+use bellwether_base::env::fake_disk::{DiskStats, FakeDisk};
+use bellwether_base::env::{Security, Threads, Workers, World};
+use bellwether_node::config::{Config, Settings};
 use clap::Parser;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -492,7 +492,7 @@ impl Machine {
         if self.is_older.get() {
             config.newest_format = OLDER_FORMAT;
         }
-        let ended = bellwether::serve::run_in(config, world, terminate.notified()).await;
+        let ended = bellwether_server::serve::run_in(config, world, terminate.notified()).await;
         let Err(why) = ended else {
             trace::event(|| "the node stopped".to_owned());
             return false;

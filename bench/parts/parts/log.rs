@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bellwether::types::{LogId, LogIndex};
+use bellwether_base::types::{LogId, LogIndex};
 use bellwether_wal::{Entry, EntryKind, Log, LogOptions};
 use bytes::Bytes;
 use tokio::runtime::Runtime;

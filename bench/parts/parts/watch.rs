@@ -1,7 +1,7 @@
 //! Hands changes from the store to watchers of one key.
 
-use bellwether::node::watch::{Delivery, Hub, Subject, WatchSpec, WatchStream, limits::Limits};
-use bellwether::types::LogId;
+use bellwether_base::types::LogId;
+use bellwether_node::watch::{Delivery, Hub, Subject, WatchSpec, WatchStream, limits::Limits};
 use bellwether_store::KeyRange;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,9 +10,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bellwether::env::{Disk, Workers};
-use bellwether::proto::BATCH_FORMAT;
-use bellwether::proto::log::{Command, CommandBatch, Put, command::Op};
+use bellwether_base::env::{Disk, Workers};
+use bellwether_base::proto::BATCH_FORMAT;
+use bellwether_base::proto::log::{Command, CommandBatch, Put, command::Op};
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 

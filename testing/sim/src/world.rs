@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bellwether::env::net::{BoxFuture, BoxStream, Listener, MEMBER_PREFACE, Stream};
-use bellwether::env::random::rng;
-use bellwether::env::{Clock, Net};
+use bellwether_base::env::net::{BoxFuture, BoxStream, Listener, MEMBER_PREFACE, Stream};
+use bellwether_base::env::random::rng;
+use bellwether_base::env::{Clock, Net};
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};

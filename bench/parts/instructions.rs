@@ -5,11 +5,11 @@ mod parts;
 
 use std::hint::black_box;
 
-use bellwether::api::http::{parse_json, show};
-use bellwether::proto::etcdserverpb::{PutRequest, RangeResponse};
-use bellwether::proto::log::CommandBatch;
-use bellwether::proto::mvccpb::KeyValue;
-use bellwether::proto::peer;
+use bellwether_base::proto::etcdserverpb::{PutRequest, RangeResponse};
+use bellwether_base::proto::log::CommandBatch;
+use bellwether_base::proto::mvccpb::KeyValue;
+use bellwether_base::proto::peer;
+use bellwether_http::{parse_json, show};
 use bytes::Bytes;
 use gungraun::prelude::*;
 use prost::Message;

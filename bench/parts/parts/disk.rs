@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use bellwether::env::{Disk, File};
+use bellwether_base::env::{Disk, File};
 use parking_lot::Mutex;
 
 #[derive(Clone, Default)]
