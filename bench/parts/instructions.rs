@@ -5,10 +5,10 @@ mod parts;
 
 use std::hint::black_box;
 
-use bellwether_base::proto::etcdserverpb::{PutRequest, RangeResponse};
 use bellwether_base::proto::log::CommandBatch;
-use bellwether_base::proto::mvccpb::KeyValue;
 use bellwether_base::proto::peer;
+use bellwether_etcd_api::etcdserverpb::{PutRequest, RangeResponse};
+use bellwether_etcd_api::mvccpb::KeyValue;
 use bellwether_http::{parse_json, show};
 use bytes::Bytes;
 use gungraun::prelude::*;

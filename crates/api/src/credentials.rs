@@ -75,7 +75,7 @@ impl KeptHead {
 /// request.
 pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result<Session> {
     let session = session.on(head.remote());
-    if !session.asks_who() {
+    if !session.auth_enabled() {
         return Ok(session);
     }
     let session = match head.credentials().and_then(|sent| session.identified_before(sent)) {

@@ -131,7 +131,7 @@ async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
     work: impl FnOnce(Api, Q) -> F,
 ) -> Response<ReplyBody> {
     let answer = match Q::decode(message) {
-        Ok(message) => api.answer(call, kept.head(), message, work).await,
+        Ok(message) => api.handle_call(call, kept.head(), message, work).await,
         Err(error) => Err(Status::internal(error.to_string())),
     };
     let reply = answer.and_then(|reply| framed(&reply));
@@ -142,7 +142,7 @@ async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
 async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -> Response<ReplyBody> {
     let answer = match RangeRequest::decode(message) {
         Ok(message) => {
-            api.answer(call, kept.head(), message, async |api: Api, it| api.range_reply(it).await).await
+            api.handle_call(call, kept.head(), message, async |api: Api, it| api.range_reply(it).await).await
         }
         Err(error) => Err(Status::internal(error.to_string())),
     };

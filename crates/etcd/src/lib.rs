@@ -1,7 +1,7 @@
 //! etcd's services, for etcd's clients: the same names, texts and meanings, on the same store.
 //!
-//! A call with one request and one reply goes through [`Api::answer`]. Such a call arrives from tonic's
-//! services, or from [`Direct`] if it is one of the most frequent calls. [`Api::answer`] admits the call,
+//! A call with one request and one reply goes through [`Api::handle_call`]. Such a call arrives from tonic's
+//! services, or from [`Direct`] if it is one of the most frequent calls. [`Api::handle_call`] admits the call,
 //! measures its duration and maps its error. In between, a handler checks the request as etcd does, makes one
 //! call on the node, and fills the reply with a [`header`]. [`long_calls`] does the same for streams and for
 //! calls that wait.
@@ -180,11 +180,11 @@ impl Api {
         let call = calls::call_of(request.extensions());
         let (metadata, extensions, message) = request.into_parts();
         let head = Head { headers: metadata.as_ref(), extensions: &extensions };
-        self.answer(call, head, message, work).await.map(Response::new)
+        self.handle_call(call, head, message, work).await.map(Response::new)
     }
 
     /// Admits a call, does its `work`, times it, and maps its error to etcd's code and text.
-    async fn answer<Q, T, F: Future<Output = Result<T>>>(
+    async fn handle_call<Q, T, F: Future<Output = Result<T>>>(
         &self,
         call: &'static Call,
         head: Head<'_>,

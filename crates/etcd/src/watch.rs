@@ -29,7 +29,7 @@ use bellwether_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use bellwether_etcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
 use bellwether_node::session::ops::KeyRange;
-use bellwether_node::session::{Told, Watches};
+use bellwether_node::session::{WatchEvent, Watches};
 use bellwether_node::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 
 /// A response with more bytes is cut into fragments if its client can join them. This is the size that etcd
@@ -107,7 +107,7 @@ impl WatchCall {
             loop {
                 let responses = tokio::select! { biased;
                     request = self.requests.message(), if asks => match request {
-                        Ok(Some(request)) => Ok(self.answer(request).await),
+                        Ok(Some(request)) => Ok(self.handle_request(request).await),
                         Ok(None) => {
                             asks = false;
                             Ok(Vec::new())
@@ -115,8 +115,8 @@ impl WatchCall {
                         Err(status) => Err(status),
                     },
                     delivery = self.watches.next() => match delivery {
-                        Ok(Told::Delivery(delivery)) => Ok(self.tell(delivery)),
-                        Ok(Told::Forbidden { id, why }) => Ok(vec![self.forbidden(id, why)]),
+                        Ok(WatchEvent::Delivery(delivery)) => Ok(self.tell(delivery)),
+                        Ok(WatchEvent::Forbidden { id, why }) => Ok(vec![self.forbidden(id, why)]),
                         Err(why) => Err(ended(why)),
                     },
                 };
@@ -133,7 +133,7 @@ impl WatchCall {
         }
     }
 
-    async fn answer(&mut self, request: WatchRequest) -> Vec<Response> {
+    async fn handle_request(&mut self, request: WatchRequest) -> Vec<Response> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 let fragmented = request.fragment;

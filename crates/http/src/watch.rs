@@ -31,7 +31,7 @@ use bellwether_base::types::{Consistency, Revision};
 use bellwether_etcd_api::mvccpb::Event;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
-use bellwether_node::session::{ReadOptions, Session, Told, Watches};
+use bellwether_node::session::{ReadOptions, Session, WatchEvent, Watches};
 use bellwether_node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
@@ -213,10 +213,10 @@ impl Watching {
     }
 
     /// The text for a message of the node. The message may also end the stream.
-    fn text_of(&mut self, told: Result<Told, Ended>) -> Result<Vec<u8>, ApiError> {
+    fn text_of(&mut self, told: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
         let delivery = match told.map_err(ended)? {
-            Told::Delivery(delivery) => delivery,
-            Told::Forbidden { why, .. } => return Err(why.into()),
+            WatchEvent::Delivery(delivery) => delivery,
+            WatchEvent::Forbidden { why, .. } => return Err(why.into()),
         };
         match delivery {
             Delivery::Events { events, revision, .. } => {

@@ -8,34 +8,34 @@
 //! - `membership`: founding a cluster, joining one, and changing its members;
 //! - `peers`: the service that other members call;
 //! - `health`: the reasons for which this node refuses requests;
-//! - `hand_over`: the change to another leader, before a stop or on request;
-//! - `upkeep`: disk space, compaction, and comparing states;
-//! - `narrate`: the story of this node in its log;
+//! - `leader_transfer`: the change to another leader, before a stop or on request;
+//! - `maintenance`: disk space, compaction, and comparing states;
+//! - `event_log`: the story of this node in its log;
 //! - `consensus`: openraft and its network; `storage`: everything on disk.
 //!
 //! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and
 //! returns only when the node must end. Before a stop, [`Node::drain`] hands over the leadership. A node
 //! depends only on its configuration and its `World`, and has no process-wide state.
 //!
-//! The modules are services: each gets what it uses when `life` builds it. Only `life` and [`session`] know the
+//! The modules are services: each gets what it uses when `lifecycle` builds it. Only `lifecycle` and [`session`] know the
 //! whole node.
 
 pub mod config;
 mod data_dir;
-mod hand_over;
+mod event_log;
 mod health;
+mod leader_transfer;
 mod lease_clock;
 mod leases;
-mod life;
+mod lifecycle;
+mod maintenance;
 mod membership;
-mod narrate;
 mod peers;
 mod reads;
 mod retry;
 pub mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod upkeep;
 mod writes;
 
 // For benches and tests outside this crate alone: everybody else goes through a session.
@@ -57,11 +57,11 @@ use bellwether_base::env::{Threads, World};
 use bellwether_base::metrics::Metrics;
 
 use self::health::Health;
+use self::maintenance::leaderless::Leaderless;
 use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
 use self::reads::Reads;
-use self::upkeep::leaderless::Leaderless;
 use bellwether_base::env::failing_disk::DiskFaults;
 use bellwether_base::env::jumping_clock::JumpingClock;
 use bellwether_raft::network::faults::Faults;
@@ -69,12 +69,12 @@ use bellwether_store::Store;
 use bellwether_wal::Log;
 
 pub use self::data_dir::has_node;
+pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::restore::found_with;
 pub use self::membership::survivors::Survivor;
 pub use self::membership::takeover;
-pub use self::narrate::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::peers::still_opening;
 pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
@@ -106,7 +106,7 @@ struct Shared {
     running: Arc<OnceLock<Arc<Running>>>,
     started: Instant,
     /// The last run stopped cleanly, so the table has everything that clients have seen.
-    rested: bool,
+    had_clean_shutdown: bool,
     /// Faults of the network between this node and others.
     faults: Faults,
     /// Faults of the disk. Only `--lab` allows them.

@@ -10,8 +10,9 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::hand_over::HandOver;
 use crate::health::Health;
+use crate::leader_transfer::LeaderTransfer;
+use crate::maintenance::state_check::StateComparer;
 use crate::membership::addresses::SenderPlace;
 use crate::membership::changes::Members;
 use crate::membership::hello::LocalNode;
@@ -19,7 +20,6 @@ use crate::membership::join;
 use crate::membership::register::Registration;
 use crate::membership::runs::LastRun;
 use crate::reads::{ClusterReads, ReadIndex};
-use crate::upkeep::state_check::StateComparer;
 use crate::writes::Writes;
 use bellwether_base::env::net::Remote;
 use bellwether_base::env::tls::Certificate;
@@ -48,7 +48,7 @@ pub struct Running {
     pub consensus: Consensus,
     pub writes: Arc<Writes>,
     pub reads: Arc<ClusterReads>,
-    pub hand_over: Arc<HandOver>,
+    pub leader_transfer: Arc<LeaderTransfer>,
     pub members: Arc<Members>,
     pub registration: Arc<Registration>,
     pub comparer: Arc<StateComparer>,

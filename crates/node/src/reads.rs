@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
 use crate::lease_clock::LeaseClock;
-use crate::retry::once_led;
+use crate::retry::retry_until_leader;
 use bellwether_base::env::Timer;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
@@ -101,7 +101,8 @@ impl Reads {
         if !options.awaits_leader || options.consistency != Consistency::Linearizable {
             return self.wait_once(options).await;
         }
-        once_led(options.timeout, |timeout| self.wait_once(ReadOptions { timeout, ..options })).await
+        retry_until_leader(options.timeout, |timeout| self.wait_once(ReadOptions { timeout, ..options }))
+            .await
     }
 
     /// The rare waits are boxed: otherwise the future of every read would be as large as theirs.
@@ -213,7 +214,7 @@ impl Reads {
     /// Returns the time on the lease clock, when this node's store has all leases that were granted
     /// or renewed before the call. Waits for a leader.
     pub async fn lease_clock_ms(&self, timeout: Duration) -> Result<u64> {
-        once_led(timeout, |timeout| async move {
+        retry_until_leader(timeout, |timeout| async move {
             self.health.require_sound()?;
             let clock_ms = self.wait_for_read_index(Instant::now() + timeout).await?;
             // A renewal may have been applied after the leader's answer. The time must not be

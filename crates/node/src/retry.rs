@@ -16,7 +16,7 @@ fn is_for_want_of_a_leader(error: &Error) -> bool {
 }
 
 /// Repeats `attempt` until it has a result other than a missing leader, or until the timeout.
-pub async fn once_led<T, F: Future<Output = Result<T>>>(
+pub async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
     timeout: Duration,
     attempt: impl Fn(Duration) -> F,
 ) -> Result<T> {
@@ -53,9 +53,12 @@ mod tests {
             tries.set(tries.get() + 1);
             if tries.get() < 3 { Err(leaderless()) } else { Ok(tries.get()) }
         };
-        assert_eq!(once_led(TIMEOUT, third).await, Ok(3));
+        assert_eq!(retry_until_leader(TIMEOUT, third).await, Ok(3));
         let began = Instant::now();
-        assert_eq!(once_led(TIMEOUT, async |_| Err::<(), _>(leaderless())).await, Err(leaderless()));
+        assert_eq!(
+            retry_until_leader(TIMEOUT, async |_| Err::<(), _>(leaderless())).await,
+            Err(leaderless())
+        );
         assert!(began.elapsed() <= TIMEOUT);
     }
 
@@ -67,7 +70,7 @@ mod tests {
             tries.set(tries.get() + 1);
             Err::<(), _>(unknown())
         };
-        assert_eq!(once_led(TIMEOUT, attempt).await, Err(unknown()));
+        assert_eq!(retry_until_leader(TIMEOUT, attempt).await, Err(unknown()));
         assert_eq!(tries.get(), 1);
     }
 }

@@ -431,7 +431,7 @@ impl Consensus {
     }
 
     /// Logs a line of this node's story with the term and the revision, and notes it as an event.
-    pub fn narrate(&self, line: &str) {
+    pub fn log_event(&self, line: &str) {
         tracing::info!(term = self.term(), revision = self.inner.store.revision(), "{line}");
         self.inner.events.note(EventKind::Line(line.to_owned()));
     }

@@ -81,7 +81,7 @@ impl Everything {
 }
 
 impl Application for Everything {
-    fn answer<B: RequestBody>(
+    fn handle<B: RequestBody>(
         &self,
         mut request: Request<B>,
         remote: &Arc<Remote>,
@@ -92,7 +92,7 @@ impl Application for Everything {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),
                 Destination::Key(api) => api.dispatch(request).await.map(ReplyBody::from),
                 Destination::Kv(kv) => kv.dispatch(request).await,
-                Destination::Router(router, remote) => router.answer(request, &remote).await,
+                Destination::Router(router, remote) => router.handle(request, &remote).await,
             }
         }
     }
@@ -105,13 +105,13 @@ impl Application for Everything {
         bellwether_etcd::calls::has_socket(path)
     }
 
-    fn answer_member<B: RequestBody>(
+    fn handle_member<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
         match self.0.get() {
-            Some(services) => Either::Left(services.members.answer(request, remote)),
+            Some(services) => Either::Left(services.members.handle(request, remote)),
             None => Either::Right(ready(still_opening().into_http::<Body>().map(ReplyBody::from))),
         }
     }
@@ -121,7 +121,7 @@ impl Application for Everything {
 pub struct Probes(pub Arc<OnceLock<Services>>);
 
 impl Application for Probes {
-    fn answer<B: RequestBody>(
+    fn handle<B: RequestBody>(
         &self,
         mut request: Request<B>,
         remote: &Arc<Remote>,
@@ -142,7 +142,7 @@ impl Application for Probes {
         Life::Bounded
     }
 
-    fn answer_member<B: RequestBody>(
+    fn handle_member<B: RequestBody>(
         &self,
         _request: Request<B>,
         _remote: &Arc<Remote>,

@@ -89,7 +89,7 @@ impl<'a> Applying<'a> {
     }
 
     fn apply_command(&mut self, command: &Command) -> io::Result<Reply> {
-        if let Err(why) = self.judge(command) {
+        if let Err(why) = self.authorize(command) {
             return Ok(Reply::Refused { why: Refusal::Unauthorized(why) });
         }
         if let Some(idempotency) = &command.idempotency
@@ -293,7 +293,7 @@ impl<'a> Applying<'a> {
         };
         match self.refusal(&plan) {
             Some(why) => Ok(Reply::Refused { why }),
-            None => self.carry_out(&plan, making),
+            None => self.execute(&plan, making),
         }
     }
 

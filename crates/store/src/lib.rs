@@ -107,7 +107,7 @@ pub use types::{
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, Reply, RevisionBounds, Sort, SortBy,
     StoreStats,
 };
-pub use users::{Ask, ROOT, Users, Who};
+pub use users::{Access, ROOT, Users, Who};
 
 use apply::Applying;
 use bellwether_base::env::workers::Worker;
@@ -221,7 +221,7 @@ impl Store {
             let result = state.check_order(at).and_then(|()| work(&mut state));
             let reply = result.map_err(|error| shared.fail(error))?;
             state.end_entry(at);
-            shared.asked_at.store(state.applied.users.asked_at(), Ordering::Release);
+            shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);
             let tail_bytes = state.tail.bytes();
             shared.tail_bytes.store(tail_bytes, Ordering::Relaxed);
             (reply, tail_bytes)
@@ -352,14 +352,14 @@ impl Store {
     }
 
     /// Whether authentication is on.
-    pub fn asks_who(&self) -> bool {
-        self.asked_at() != 0
+    pub fn auth_enabled(&self) -> bool {
+        self.auth_revision() != 0
     }
 
     /// A number that changes whenever users or their permissions change, or 0 while authentication
     /// is off.
-    pub fn asked_at(&self) -> u64 {
-        self.inner.shared.asked_at.load(Ordering::Acquire)
+    pub fn auth_revision(&self) -> u64 {
+        self.inner.shared.auth_revision.load(Ordering::Acquire)
     }
 
     /// The newest format of all log entries that were applied.
@@ -372,14 +372,18 @@ impl Store {
     }
 
     /// Whether the caller has the permission, by the current users and roles.
-    pub fn judge_ask(&self, who: Who<'_>, ask: Ask<'_>) -> Result<(), Unauthorized> {
-        if self.asks_who() { self.inner.shared.state.read().applied.users.judge(who, ask) } else { Ok(()) }
+    pub fn authorize_access(&self, who: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+        if self.auth_enabled() {
+            self.inner.shared.state.read().applied.users.authorize(who, access)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the command's caller has the permission for it, by the current users, roles and
     /// leases.
-    pub fn judge(&self, command: &Command) -> Result<(), Unauthorized> {
-        if self.asks_who() { self.inner.shared.state.read().judge(command) } else { Ok(()) }
+    pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
+        if self.auth_enabled() { self.inner.shared.state.read().authorize(command) } else { Ok(()) }
     }
 
     /// The lease clock in milliseconds, as of the last applied entry.

@@ -215,13 +215,13 @@ pub(super) struct SharedStore {
     pub installs: AtomicU64,
     /// The revision of the users while authentication is on, or 0 while it is off. Every request
     /// checks this field first, and needs no lock for that.
-    pub asked_at: AtomicU64,
+    pub auth_revision: AtomicU64,
 }
 
 impl SharedStore {
     pub fn new(state: StoreState, disk: Arc<dyn Disk>, metrics: Arc<Metrics>) -> Self {
         Self {
-            asked_at: AtomicU64::new(state.applied.users.asked_at()),
+            auth_revision: AtomicU64::new(state.applied.users.auth_revision()),
             state: RwLock::new(state),
             disk,
             metrics,

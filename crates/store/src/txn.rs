@@ -164,14 +164,14 @@ impl Applying<'_> {
     }
 
     /// Carries out a plan for which [`Applying::refusal`] found no reason.
-    pub fn carry_out(&mut self, plan: &Plan<'_>, making: &mut Making) -> io::Result<Reply> {
+    pub fn execute(&mut self, plan: &Plan<'_>, making: &mut Making) -> io::Result<Reply> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
             let reply = match operation {
                 PlannedOperation::Range(query) => self.read_in_txn(query)?,
                 PlannedOperation::Put(put) => self.put(put, None, making)?,
                 PlannedOperation::Delete(delete) => self.delete_range(delete, making)?,
-                PlannedOperation::Txn(nested) => self.carry_out(nested, making)?,
+                PlannedOperation::Txn(nested) => self.execute(nested, making)?,
             };
             replies.push(reply);
         }
@@ -228,16 +228,16 @@ impl SharedStore {
             let installs = self.installs.load(AtomicOrdering::Acquire);
             TxnRead { shared: self, at, compacted, pace, installs, _pin: Pin::new(self, at) }
         };
-        let mut judged = BTreeMap::new();
-        read.judge(txn, &mut judged).await?;
-        let mut holds = |compare: &Compare| Ok(judged.get(&address(compare)).copied().unwrap_or(false));
+        let mut evaluated = BTreeMap::new();
+        read.evaluate(txn, &mut evaluated).await?;
+        let mut holds = |compare: &Compare| Ok(evaluated.get(&address(compare)).copied().unwrap_or(false));
         let plan = match Plan::new(txn, &mut holds)? {
             Ok(plan) => plan,
             Err(why) => return Ok(Reply::Refused { why }),
         };
         match plan.refusal_of_reads(&|at| read.check_readable(at)) {
             Some(why) => Ok(Reply::Refused { why }),
-            None => read.carry_out(&plan).await,
+            None => read.execute(&plan).await,
         }
     }
 }
@@ -269,13 +269,13 @@ impl<P: Pace> TxnRead<'_, P> {
     }
 
     /// Evaluates all comparisons, including those in branches that will not be chosen.
-    async fn judge(&self, txn: &Txn, judged: &mut BTreeMap<usize, bool>) -> Result<(), ReadError> {
+    async fn evaluate(&self, txn: &Txn, evaluated: &mut BTreeMap<usize, bool>) -> Result<(), ReadError> {
         for compare in &txn.compares {
-            judged.insert(address(compare), self.holds(compare).await?);
+            evaluated.insert(address(compare), self.holds(compare).await?);
         }
         for operation in txn.success.iter().chain(&txn.failure) {
             if let Some(Op::Txn(nested)) = &operation.op {
-                Box::pin(self.judge(nested, judged)).await?;
+                Box::pin(self.evaluate(nested, evaluated)).await?;
             }
         }
         Ok(())
@@ -299,7 +299,7 @@ impl<P: Pace> TxnRead<'_, P> {
         }
     }
 
-    async fn carry_out(&self, plan: &Plan<'_>) -> Result<Reply, ReadError> {
+    async fn execute(&self, plan: &Plan<'_>) -> Result<Reply, ReadError> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
             replies.push(match operation {
@@ -307,7 +307,7 @@ impl<P: Pace> TxnRead<'_, P> {
                     let found = self.begin(query.clone())?.collect(self.pace).await?;
                     Reply::Range(RangeResult { revision: self.at, ..found })
                 }
-                PlannedOperation::Txn(nested) => Box::pin(self.carry_out(nested)).await?,
+                PlannedOperation::Txn(nested) => Box::pin(self.execute(nested)).await?,
                 PlannedOperation::Put(_) | PlannedOperation::Delete(_) => {
                     return Err(ReadError::Failed("a read that writes".to_owned()));
                 }

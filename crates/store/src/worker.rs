@@ -354,7 +354,7 @@ impl Flusher {
             let mut current = self.shared.state.write();
             self.shared.installs.fetch_add(1, Ordering::AcqRel);
             self.shared.tail_bytes.store(0, Ordering::Relaxed);
-            self.shared.asked_at.store(state.applied.users.asked_at(), Ordering::Release);
+            self.shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);
             std::mem::replace(&mut *current, state)
         };
         drop(old);

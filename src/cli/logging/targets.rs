@@ -67,6 +67,11 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether_http", "bellwether_server::api::http"),
     ("bellwether_node", "bellwether_core::node"),
     ("bellwether_node::data_dir", "bellwether_core::node::storage"),
+    ("bellwether_node::event_log", "bellwether_core::node::narrate"),
+    ("bellwether_node::leader_transfer", "bellwether_core::node::hand_over"),
+    ("bellwether_node::lifecycle", "bellwether_core::node::life"),
+    ("bellwether_node::maintenance", "bellwether_core::node::upkeep"),
+    ("bellwether_node::session::auth", "bellwether_core::node::session::door"),
     ("bellwether_raft", "bellwether_core::node::consensus"),
     ("bellwether_server::transport", "bellwether_server::server"),
     ("bellwether_store", "bellwether_core::node::storage::mvcc"),
@@ -139,15 +144,15 @@ mod tests {
 
     #[test]
     fn a_module_has_its_own_target_or_that_of_its_parent() {
-        assert_eq!(of("bellwether_core::node::narrate"), "bellwether::node::upkeep::narrate");
-        assert_eq!(of("bellwether_core::node::consensus::any::other"), "bellwether::node::consensus");
-        assert_eq!(of("bellwether_server::server"), "bellwether::server");
+        assert_eq!(of("bellwether_node::event_log"), "bellwether::node::upkeep::narrate");
+        assert_eq!(of("bellwether_raft::any::other"), "bellwether::node::consensus");
+        assert_eq!(of("bellwether_server::transport"), "bellwether::server");
         assert_eq!([of("bellwether::writes"), of("h2::codec")], ["bellwether::writes", "h2::codec"]);
     }
 
     #[test]
     fn filters_for_every_released_version_work() {
-        let (narrate, log) = ("bellwether_core::node::narrate", "bellwether_core::node::storage::log");
+        let (narrate, log) = ("bellwether_node::event_log", "bellwether_wal");
         for (filter, module, expected) in [
             ("warn,bellwether::node::upkeep=debug", narrate, LevelFilter::DEBUG),
             ("warn,bellwether::node::narrate=debug", narrate, LevelFilter::DEBUG),

@@ -8,17 +8,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_base::env::Net;
-use bellwether_base::proto::etcdserverpb::kv_client::KvClient;
-use bellwether_base::proto::etcdserverpb::request_op::Request as Operation;
-use bellwether_base::proto::etcdserverpb::watch_client::WatchClient;
-use bellwether_base::proto::etcdserverpb::watch_create_request::FilterType;
-use bellwether_base::proto::etcdserverpb::watch_request::RequestUnion;
-use bellwether_base::proto::etcdserverpb::{
+use bellwether_check::{Event, Told, Watched, check_watches};
+use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
+use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
+use bellwether_etcd_api::etcdserverpb::watch_client::WatchClient;
+use bellwether_etcd_api::etcdserverpb::watch_create_request::FilterType;
+use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, PutRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchProgressRequest,
     WatchRequest, WatchResponse,
 };
-use bellwether_base::proto::mvccpb;
-use bellwether_check::{Event, Told, Watched, check_watches};
+use bellwether_etcd_api::mvccpb;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use rand::rngs::SmallRng;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::hand_over::{HandOver, soon};
 use crate::health::{Health, not_leader};
+use crate::leader_transfer::{LeaderTransfer, soon};
 use crate::writes::formats::Versions;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::random;
@@ -102,7 +102,7 @@ fn unfit(why: Unfit, text: impl Into<String>) -> Error {
 pub struct Members {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
-    pub hand_over: Arc<HandOver>,
+    pub leader_transfer: Arc<LeaderTransfer>,
     pub health: Arc<Health>,
     pub versions: Arc<Versions>,
     pub metrics: Arc<Metrics>,
@@ -157,7 +157,7 @@ impl Members {
     async fn change_as_leader(self: &Arc<Self>, change: Change) -> Result<MemberId> {
         // Who leaves hands over, and the next leader does it. Where nobody can take over, it has to.
         if change == Change::Remove(self.consensus.me().0)
-            && self.hand_over.move_leader(None, self.local.config.request_timeout).await.is_ok()
+            && self.leader_transfer.move_leader(None, self.local.config.request_timeout).await.is_ok()
         {
             return Err(not_leader(&self.consensus));
         }
@@ -314,7 +314,7 @@ impl Members {
             Aim::Learn | Aim::Vote => None,
         };
         if replaced.is_some_and(|old| old.id == consensus.me())
-            && self.hand_over.move_leader(None, consensus.timing().allow(LOOK, 3)).await.is_ok()
+            && self.leader_transfer.move_leader(None, consensus.timing().allow(LOOK, 3)).await.is_ok()
         {
             // The next leader goes on.
             return Ok(());
@@ -324,7 +324,7 @@ impl Members {
         }
         consensus.change_voters(Some(ready.id), replaced.map(|old| old.id)).await?;
         let place = replaced.map(|old| format!(", and replaces member {}", old.id)).unwrap_or_default();
-        consensus.narrate(&format!("{} is a voter now, as member {}{place}", ready.name, ready.id));
+        consensus.log_event(&format!("{} is a voter now, as member {}{place}", ready.name, ready.id));
         Ok(())
     }
 }

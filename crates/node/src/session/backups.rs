@@ -14,7 +14,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::{Ask, BackupSource};
+use bellwether_store::{Access, BackupSource};
 
 use super::{ReadOptions, Session};
 
@@ -88,7 +88,7 @@ impl Session {
     /// Starts or resumes a backup of the whole store in etcd's format. If there is a leader, the
     /// backup has every write that was acknowledged before this call.
     pub async fn backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
-        let node = self.authorize(Ask::Root)?;
+        let node = self.authorize(Access::Root)?;
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, Rest { tag, from }) = match known {
             Some(known) => known,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::Revision;
-use bellwether_store::{Ask, Reply};
+use bellwether_store::{Access, Reply};
 
 use super::ops::{
     Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment, Incremented,
@@ -76,10 +76,10 @@ impl Session {
         let caller = self.caller().to_log();
         let command = log::Command { caller, ..Op::Txn(txn.clone()).into() };
         let store = self.store();
-        store.judge(&command)?;
+        store.authorize(&command)?;
         let read = store.read_txn(&txn, pace).await;
         // Users or permissions may have changed during the read.
-        store.judge(&command)?;
+        store.authorize(&command)?;
         match read.map_err(|error| failed(error, None))? {
             Reply::Refused { why } => Err(Error::Refused(why)),
             reply => reply.try_into(),
@@ -95,7 +95,7 @@ impl Session {
     ) -> Result<Option<KeyValue>> {
         self.readable(options).await?;
         self.metrics().counts.ranges.inc();
-        self.look(Ask::ReadKey(key), at, |store| store.get(key, at))
+        self.look(Access::ReadKey(key), at, |store| store.get(key, at))
     }
 
     /// Starts a read of a range at one revision. The rows are then read in steps.
@@ -103,14 +103,14 @@ impl Session {
         self.readable(options).await?;
         self.metrics().counts.ranges.inc();
         let (at, range) = (query.at, query.range.clone());
-        self.look(Ask::Read(&range), at, |store| store.begin_range(query))
+        self.look(Access::Read(&range), at, |store| store.begin_range(query))
     }
 
     /// Starts a read of all changes of these keys after a revision. The changes are then read page
     /// by page.
     pub async fn changes(&self, range: KeyRange, after: Revision, options: ReadOptions) -> Result<Changes> {
         self.readable(options).await?;
-        let reader = self.look(Ask::Read(&range), Some(after), |store| store.follow_after(after))?;
+        let reader = self.look(Access::Read(&range), Some(after), |store| store.follow_after(after))?;
         Ok(Changes { reader, range })
     }
 
@@ -124,7 +124,8 @@ impl Session {
         loop {
             let step =
                 PageLimit { rows: HISTORY_STEP.rows.min(limit - history.versions.len()), ..HISTORY_STEP };
-            let page = self.look(Ask::ReadKey(key), before, |store| store.key_history(key, before, step))?;
+            let page =
+                self.look(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
             let size = |version: &KeyVersion| version.kv.as_ref().map_or(0, |kv| kv.value.len());
             bytes += page.versions.iter().map(size).sum::<usize>();
             before = page.versions.last().map(|last| last.revision);
@@ -148,7 +149,7 @@ impl Session {
     /// if the node is in alarm, because its data may not even be readable, and if the caller may
     /// not read all keys.
     pub fn first_keys(&self, limit: usize) -> Result<Vec<Bytes>> {
-        let Ok(node) = self.authorize(Ask::Read(&KeyRange::default())) else { return Ok(Vec::new()) };
+        let Ok(node) = self.authorize(Access::Read(&KeyRange::default())) else { return Ok(Vec::new()) };
         // The store takes 0 as no limit.
         if limit == 0 || node.health.is_in_alarm() {
             return Ok(Vec::new());

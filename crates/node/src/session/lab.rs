@@ -13,7 +13,7 @@ use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::MemberName;
 use bellwether_raft::network::faults::{Link, Way};
-use bellwether_store::Ask;
+use bellwether_store::Access;
 
 use super::Session;
 
@@ -49,7 +49,7 @@ fn link_state(peer: MemberName, link: &Link) -> LinkState {
 impl Session {
     /// Returns the laboratory for the role `root`. `None`: the node was started without `--lab`.
     pub fn lab(&self) -> Result<Option<Lab<'_>>> {
-        let node = self.authorize(Ask::Root)?;
+        let node = self.authorize(Access::Root)?;
         Ok(self.config().lab.then_some(Lab(node)))
     }
 }

@@ -4,7 +4,7 @@
 //! ([`Logins`]). A change of a user's password makes all earlier logins of that user invalid at
 //! once, because they carry an older revision of the users.
 //!
-//! [`super::tokens`] makes and reads tokens. [`super::guessing`] slows down clients that guess
+//! [`super::tokens`] makes and reads tokens. [`super::login_throttle`] slows down clients that guess
 //! passwords.
 
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_store::{Store, Users};
 
-use super::guessing::{Guessing, Turn};
+use super::login_throttle::{Guessing, Turn};
 use super::tokens::{KEY_BYTES, Proof, Tokens};
 use super::{Caller, ReadOptions, Session};
 
@@ -109,7 +109,7 @@ impl Logins {
         from: Option<IpAddr>,
     ) -> Result<Login> {
         let users = self.store.users();
-        if !users.are_asked() {
+        if !users.auth_enabled() {
             return Err(Unauthorized::NotEnabled.into());
         }
         let hash = users.user(name).map(|user| user.password_hash.clone()).unwrap_or_default();
@@ -178,7 +178,7 @@ impl Session {
         let logins = &self.node().logins;
         let known = self.remote.as_ref()?.token.lock();
         let known = known.as_ref().filter(|known| {
-            known.seen_at == logins.store.asked_at()
+            known.seen_at == logins.store.auth_revision()
                 && known.seen_ms.abs_diff(logins.clock.now_ms()) < BELIEVED_MS
                 && constant_time_eq(&known.token, token)
         })?;
@@ -200,13 +200,13 @@ impl Session {
     /// newest users and checks again if they have changed.
     async fn login_of(&self, name: &str, password: &str) -> Result<Login> {
         let (logins, store) = (&self.node().logins, self.store());
-        let asked_at = store.asked_at();
+        let auth_revision = store.auth_revision();
         let compared = logins.by_password(name, password, self.address()).await;
         if !compared.as_ref().is_err_and(Error::is_unauthorized) {
             return compared;
         }
         self.readable(ReadOptions::newest(false, self.config().request_timeout)).await?;
-        if store.asked_at() == asked_at {
+        if store.auth_revision() == auth_revision {
             return compared;
         }
         logins.by_password(name, password, self.address()).await
@@ -214,7 +214,7 @@ impl Session {
 
     async fn caller_with(&self, credentials: Credentials<'_>) -> Result<Caller> {
         let (logins, store) = (&self.node().logins, self.store());
-        let seen_at = store.asked_at();
+        let seen_at = store.auth_revision();
         let users = store.users();
         let digest = credentials.digest(&logins.key);
         let login = match logins.remembered(&digest, &users) {

@@ -11,7 +11,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
-use bellwether_store::{Ask, KeysHash};
+use bellwether_store::{Access, KeysHash};
 
 use super::kv::failed;
 use super::ops::{AlarmKind, AlarmSet, MemberChange, RaisedAlarm, StoreStats};
@@ -85,7 +85,7 @@ impl Session {
     /// Shrinks this node's table file to the size of its contents. The node also does this by
     /// itself after large deletions.
     pub async fn shrink(&self) -> Result<()> {
-        let node = self.authorize(Ask::Root)?;
+        let node = self.authorize(Access::Root)?;
         let _running = Pending::new(&node.metrics.counts.defrags_running);
         node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
     }
@@ -125,8 +125,8 @@ impl Session {
     /// Hands the leadership to another voter and returns the new leader. `None`: to the first voter
     /// that answers. Works only on the leader.
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
-        self.authorize(Ask::Root)?;
-        let moved = self.require_running()?.hand_over.move_leader(to, timeout).await;
+        self.authorize(Access::Root)?;
+        let moved = self.require_running()?.leader_transfer.move_leader(to, timeout).await;
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
         self.note(format_args!("leadership to {to}"), &moved);
         moved
@@ -134,7 +134,7 @@ impl Session {
 
     /// Adds, removes, promotes or moves a member. Any node can do this through the leader.
     pub async fn change_members(&self, change: MemberChange, timeout: Duration) -> Result<MembersChanged> {
-        self.authorize(Ask::Root)?;
+        self.authorize(Access::Root)?;
         let what = format!("members: {change:?}");
         let changed = async { self.require_running()?.members.change(change, timeout).await }.await;
         self.note(what, &changed);
@@ -150,7 +150,7 @@ impl Session {
     /// Returns a hash over the whole state and the last applied entry. All replicas have the same
     /// hash at the same entry.
     pub async fn state_hash(&self) -> Result<(Option<LogId>, [u8; 32])> {
-        let node = self.authorize(Ask::Root)?;
+        let node = self.authorize(Access::Root)?;
         let store = node.store.clone();
         let hashed = node.world.workers.run("state-hash", move || store.state_hash()).await;
         hashed.and_then(|hashed| hashed).map_err(|error| Error::Failed { why: error.to_string() })
@@ -158,7 +158,7 @@ impl Session {
 
     /// Returns a hash over the keys at a revision, which is the same on every replica.
     pub async fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash> {
-        let node = self.authorize(Ask::Root)?;
+        let node = self.authorize(Access::Root)?;
         let store = node.store.clone();
         let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
         hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| failed(error, at))

@@ -4,29 +4,29 @@
 //! and [`ops`] has the types of their arguments and replies:
 //!
 //! - `kv`, `watches`, `leases`: keys, watches and leases;
-//! - `line`: locks and elections;
+//! - `locks`: locks and elections;
 //! - `status`: the state of the node;
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
 //! - [`idempotency`]: writes that can be repeated safely;
 //! - [`observe`]: data for the web page;
-//! - `login`, `tokens`, `guessing`: authentication.
+//! - `login`, `tokens`, `login_throttle`: authentication.
 //!
-//! None of these files has the node itself. Only the [`door`] has it, and gives access after it has
+//! None of these files has the node itself. Only the [`auth`] has it, and gives access after it has
 //! checked the caller's permissions. There is no other way from here to the store, the log or the
 //! switches of the laboratory.
 //!
 //! Example: user alice puts a key. [`Session::put`] makes a command that names alice as its caller.
 //! The door checks that alice may write that key, and then the command is replicated.
 
+mod auth;
 mod backups;
-mod door;
-mod guessing;
 mod idempotency;
 mod kv;
 pub mod lab;
 mod leases;
-mod line;
+mod locks;
 mod login;
+mod login_throttle;
 mod maintenance;
 pub mod observe;
 pub mod ops;
@@ -46,15 +46,18 @@ use bellwether_store::Reply;
 
 use self::ops::Condition;
 
+pub use self::auth::{Caller, Session};
 pub use self::backups::{BackupParts, Backups, Rest};
-pub use self::door::{Caller, Session};
 pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;
-pub use self::line::{LeaderSeen, LinedUp, Place};
+pub use self::locks::{LeaderSeen, LinedUp, Place};
 pub use self::login::{Credentials, Logins};
 pub use self::status::{Leadership, Status};
-pub use self::watches::{Told, Watches};
+pub use self::watches::{WatchEvent, Watches};
+// The name in released versions.
+#[doc(hidden)]
+pub use self::watches::WatchEvent as Told;
 pub use crate::reads::ReadOptions;
 pub use crate::writes::{WriteOptions, Written};
 

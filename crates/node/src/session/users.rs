@@ -8,7 +8,7 @@ use bellwether_base::proto::log::change_users::Change;
 use bellwether_base::proto::log::{
     ChangeUsers, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op,
 };
-use bellwether_store::{Ask, ROOT, Users};
+use bellwether_store::{Access, ROOT, Users};
 
 use super::login::hash_of;
 use super::ops::{Done, Permission, PermissionKind, UserChange};
@@ -20,7 +20,7 @@ impl Session {
     pub async fn auth_status(&self, options: ReadOptions) -> Result<(bool, u64)> {
         self.readable(options).await?;
         let users = self.store().users();
-        Ok((users.are_asked(), users.revision()))
+        Ok((users.auth_enabled(), users.revision()))
     }
 
     /// Returns the revision of the users and roles that this node has.
@@ -31,16 +31,16 @@ impl Session {
     /// Returns all users and roles. Only the role `root` may do this.
     pub async fn users(&self, options: ReadOptions) -> Result<Users> {
         self.readable(options).await?;
-        Ok(self.authorize(Ask::Root)?.store.users())
+        Ok(self.authorize(Access::Root)?.store.users())
     }
 
     /// Returns the roles of a user. Users may ask for their own roles, `root` for all.
     pub async fn roles_of(&self, name: &str, options: ReadOptions) -> Result<Vec<String>> {
         self.readable(options).await?;
         if self.user_name() != Some(name) {
-            self.authorize(Ask::Root)?;
+            self.authorize(Access::Root)?;
         }
-        let users = self.authorize(Ask::Login)?.store.users();
+        let users = self.authorize(Access::Login)?.store.users();
         Ok(users.user(name).ok_or(Unauthorized::UserNotFound)?.roles.clone())
     }
 
@@ -48,10 +48,10 @@ impl Session {
     /// all.
     pub async fn permissions_of(&self, role: &str, options: ReadOptions) -> Result<Vec<Permission>> {
         self.readable(options).await?;
-        let users = self.authorize(Ask::Login)?.store.users();
+        let users = self.authorize(Access::Login)?.store.users();
         let own = self.user_name().and_then(|name| users.user(name));
         if !own.is_some_and(|user| user.roles.iter().any(|own| own == role)) {
-            self.authorize(Ask::Root)?;
+            self.authorize(Access::Root)?;
         }
         let known = users.role(role).ok_or(Unauthorized::RoleNotFound)?;
         if role == ROOT {

@@ -8,7 +8,7 @@ use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, Watch
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::{Consistency, Revision};
-use bellwether_store::Ask;
+use bellwether_store::Access;
 
 use super::ops::KeyRange;
 use super::{Caller, ReadOptions, Session};
@@ -21,16 +21,16 @@ pub struct Watches {
     judged: BTreeMap<i64, Judged>,
 }
 
-/// The keys of a watch, and the value of [`Store::asked_at`] when the watch was last allowed.
+/// The keys of a watch, and the value of [`Store::auth_revision`] when the watch was last allowed.
 ///
-/// [`Store::asked_at`]: bellwether_store::Store::asked_at
+/// [`Store::auth_revision`]: bellwether_store::Store::auth_revision
 struct Judged {
     range: KeyRange,
     at: u64,
 }
 
 /// A message to the client of a stream.
-pub enum Told {
+pub enum WatchEvent {
     Delivery(Delivery),
     /// The watch is cancelled: its user may no longer read these keys.
     Forbidden {
@@ -90,28 +90,28 @@ impl Watches {
 
     /// Returns the next message for the client. Cancel-safe: nothing is lost if the future is
     /// dropped.
-    pub async fn next(&mut self) -> Result<Told, Ended> {
+    pub async fn next(&mut self) -> Result<WatchEvent, Ended> {
         let delivery = self.stream.next().await?;
         if let Delivery::Compacted { id, .. } = &delivery {
             self.judged.remove(id);
         }
         if let Delivery::Events { id, .. } = &delivery
-            && let Err(why) = self.judge_again(*id)
+            && let Err(why) = self.authorize_again(*id)
         {
             if why != Unauthorized::PermissionDenied.into() {
                 return Err(Ended::LoggedOut);
             }
             let id = *id;
             self.cancel(id);
-            return Ok(Told::Forbidden { id, why });
+            return Ok(WatchEvent::Forbidden { id, why });
         }
-        Ok(Told::Delivery(delivery))
+        Ok(WatchEvent::Delivery(delivery))
     }
 
     /// Checks the permission again if users or permissions have changed since the last check.
-    fn judge_again(&mut self, id: i64) -> Result<()> {
+    fn authorize_again(&mut self, id: i64) -> Result<()> {
         if let Some(judged) = self.judged.get_mut(&id)
-            && self.session.store().asked_at() != judged.at
+            && self.session.store().auth_revision() != judged.at
         {
             judged.at = allowed_at(&logged_in_now(&self.session), &judged.range)?;
         }
@@ -130,7 +130,7 @@ fn logged_in_now(session: &Session) -> Session {
 
 fn allowed_at(session: &Session, range: &KeyRange) -> Result<u64> {
     // Read the counter before the check: a change during the check is then noticed next time.
-    let asked_at = session.store().asked_at();
-    session.authorize(Ask::Read(range))?;
-    Ok(asked_at)
+    let auth_revision = session.store().auth_revision();
+    session.authorize(Access::Read(range))?;
+    Ok(auth_revision)
 }

@@ -22,7 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
-use crate::retry::once_led;
+use crate::retry::retry_until_leader;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::{Metrics, Pending};
@@ -70,7 +70,7 @@ impl Writes {
             commands: commands.clone(),
             options: WriteOptions { timeout, ..options },
         };
-        once_led(options.timeout, |timeout| self.submit_once(request(timeout))).await
+        retry_until_leader(options.timeout, |timeout| self.submit_once(request(timeout))).await
     }
 
     /// The request has one command.
@@ -79,7 +79,7 @@ impl Writes {
             if is_planted(Bug::ConditionJudgedEarly) && self.holds_now(command) {
                 command.precondition = None;
             }
-            if is_planted(Bug::RightsJudgedEarly) && self.writer.store.judge(command).is_ok() {
+            if is_planted(Bug::RightsJudgedEarly) && self.writer.store.authorize(command).is_ok() {
                 command.caller = Some(self.own_caller());
             }
         }
@@ -175,7 +175,7 @@ impl Writes {
             if let Some(why) = request.commands.iter().find_map(|command| alarms.refuse(command)) {
                 return Err(Error::Refused(why));
             }
-            request.commands.iter().try_for_each(|command| store.judge(command))?;
+            request.commands.iter().try_for_each(|command| store.authorize(command))?;
         }
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::{Either, join_all};
 use tokio::time::Instant;
 
+use crate::event_log::writes::WriteLog;
 use crate::health::not_leader;
-use crate::narrate::writes::WriteStory;
 use bellwether_base::env::threads::{AnswerSender, Answers};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
@@ -32,7 +32,7 @@ pub struct Writer {
     pub store: Store,
     /// Above this size of the store's tail, the disk is too slow, and writes wait.
     pub tail_bytes: u64,
-    pub story: WriteStory,
+    pub story: WriteLog,
     pub versions: Arc<Versions>,
 }
 

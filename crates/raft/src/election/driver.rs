@@ -239,7 +239,7 @@ impl Driver {
             Fitness::LosesLargePackets => "whose large packets arrive",
             _ => "which ranks higher",
         };
-        self.consensus.narrate(&format!("Handing over to {name}, {why}"));
+        self.consensus.log_event(&format!("Handing over to {name}, {why}"));
         // The pause doubles until a transfer succeeds.
         self.transfer_after = Instant::now() + self.transfer_pause;
         self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
@@ -262,7 +262,7 @@ impl Driver {
             && self.waiting_for != Some(id)
         {
             self.waiting_for = Some(id);
-            self.consensus.narrate(&format!("Waiting for {name} to become leader"));
+            self.consensus.log_event(&format!("Waiting for {name} to become leader"));
         }
     }
 }

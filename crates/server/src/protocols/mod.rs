@@ -67,7 +67,7 @@ impl Protocols {
 
     /// Attaches the client's connection to the request while authentication is on.
     pub fn note_remote<B>(&self, request: &mut Request<B>, remote: &Arc<Remote>) {
-        if self.session.asks_who() {
+        if self.session.auth_enabled() {
             request.extensions_mut().insert(remote.clone());
         }
     }

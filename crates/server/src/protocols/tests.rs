@@ -227,7 +227,7 @@ async fn everything_served_asks_who_it_is() {
         let mut verdicts = Vec::new();
         for caller in CALLERS {
             verdicts.push(ask(&protocols, caller, &asked).await);
-            if !node.session(Caller::Anybody).asks_who() {
+            if !node.session(Caller::Anybody).auth_enabled() {
                 change(&node.session(Caller::Anybody), UserChange::Enable).await;
             }
         }

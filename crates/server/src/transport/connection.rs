@@ -199,7 +199,7 @@ async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
             return Either::Left(std::future::ready(Ok(reply)));
         }
         let (request, leftover) = lend(request);
-        let answer = requests.answer(request);
+        let answer = requests.handle(request);
         Either::Right(async move {
             let mut response = answer.await;
             if !leftover.drain().await {
@@ -256,7 +256,7 @@ impl<A: Application> Requests<A> {
     }
 
     /// Passes one request to the application. Counts the request until its reply has been sent.
-    pub fn answer<B: RequestBody>(
+    pub fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
     ) -> impl Future<Output = Response<Tracked>> + Send + 'static + use<A, B> {
@@ -266,9 +266,9 @@ impl<A: Application> Requests<A> {
         let answer = match self.refusal(&request) {
             Some(refusal) => Either::Left(std::future::ready(refusal)),
             None if self.greeting == Greeting::Member => {
-                Either::Right(app.answer_member(request, &self.remote).boxed())
+                Either::Right(app.handle_member(request, &self.remote).boxed())
             }
-            None => Either::Right(app.answer(request, &self.remote).boxed()),
+            None => Either::Right(app.handle(request, &self.remote).boxed()),
         };
         answer.map(|response| response.map(|body| Tracked::new(body, guard)))
     }

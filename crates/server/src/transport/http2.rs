@@ -84,7 +84,7 @@ fn poll_accepted<A: Application>(
     cx: &mut Context<'_>,
 ) -> Poll<()> {
     while let Some(Ok((request, reply))) = ready!(connection.poll_accept(cx)) {
-        let answer = requests.answer(request.map(Received));
+        let answer = requests.handle(request.map(Received));
         begun.push(Box::pin(async move { drop(respond(answer, reply).await) }));
     }
     Poll::Ready(())

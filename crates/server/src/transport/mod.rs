@@ -80,7 +80,7 @@ struct Ending {
 /// A router can be an application. Frequent requests may bypass the router, because it puts the work of every
 /// request on the heap, in several pieces.
 pub trait Application: Send + Sync + 'static {
-    fn answer<B: RequestBody>(
+    fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
@@ -95,7 +95,7 @@ pub trait Application: Send + Sync + 'static {
     }
 
     /// Answers a message of another member, on the core's thread.
-    fn answer_member<B: RequestBody>(
+    fn handle_member<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
@@ -104,7 +104,7 @@ pub trait Application: Send + Sync + 'static {
 
 /// Handlers of the router find the [`Remote`] among a request's extensions.
 impl Application for axum::Router {
-    fn answer<B: RequestBody>(
+    fn handle<B: RequestBody>(
         &self,
         mut request: Request<B>,
         remote: &Arc<Remote>,
@@ -118,12 +118,12 @@ impl Application for axum::Router {
         Life::Bounded
     }
 
-    fn answer_member<B: RequestBody>(
+    fn handle_member<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        self.answer(request, remote)
+        self.handle(request, remote)
     }
 }
 

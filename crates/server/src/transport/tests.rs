@@ -30,12 +30,12 @@ struct Running {
 struct App(Router);
 
 impl Application for App {
-    fn answer<B: RequestBody>(
+    fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        self.0.answer(request, remote)
+        self.0.handle(request, remote)
     }
 
     fn life(&self, path: &str) -> Life {
@@ -46,12 +46,12 @@ impl Application for App {
         }
     }
 
-    fn answer_member<B: RequestBody>(
+    fn handle_member<B: RequestBody>(
         &self,
         request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        self.0.answer_member(request, remote)
+        self.0.handle_member(request, remote)
     }
 }
 

@@ -104,7 +104,7 @@ impl Socket {
         });
         let writing = async {
             let request = self.request.map(|()| Body::from_stream(ReceiverStream::new(messages)));
-            let mut reply = requests.answer(request).await.into_body();
+            let mut reply = requests.handle(request).await.into_body();
             while let Some(Ok(part)) = reply.frame().await {
                 let Ok(line) = part.into_data() else { continue };
                 let text = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();

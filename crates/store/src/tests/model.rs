@@ -59,7 +59,7 @@ impl Model {
     pub fn apply(&mut self, command: &Command) -> Reply {
         let reply = match &command.idempotency {
             Some(idempotency) => self.apply_once(idempotency, command),
-            None => self.carry_out(command),
+            None => self.execute(command),
         };
         self.times.entry(self.revision()).or_insert(self.time_ms);
         reply
@@ -77,7 +77,7 @@ impl Model {
             Some(_) => return Reply::Refused { why: Refusal::IdempotencyKeyReused },
             None => {}
         }
-        let answer = self.carry_out(command);
+        let answer = self.execute(command);
         let is_long = peer::Reply::from(answer.clone()).encoded_len() > MOST_ANSWER_BYTES;
         let too_long = Reply::Refused { why: Refusal::AnswerTooLong { revision: self.revision() } };
         let reply = if is_long { too_long } else { answer.clone() };
@@ -85,7 +85,7 @@ impl Model {
         answer
     }
 
-    fn carry_out(&mut self, command: &Command) -> Reply {
+    fn execute(&mut self, command: &Command) -> Reply {
         let (revision, state) = (self.revision(), self.state_at(Revision::MAX));
         let key = match command.op.as_ref().expect("the tests make no empty commands") {
             Op::Put(put) => &put.key,

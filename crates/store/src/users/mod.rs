@@ -5,11 +5,11 @@
 //! but not write them.
 //!
 //! Users and roles are part of the replicated state. A command is checked at its place in the log
-//! ([`judge`]), against the users at that point. So all members decide the same, and a permission
+//! ([`authorize`]), against the users at that point. So all members decide the same, and a permission
 //! that was revoked in the meantime does not count. [`rights`] computes which keys the roles of a
 //! user cover.
 
-mod judge;
+mod authorize;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ use bellwether_base::proto::log::{
     self, ChangeUsers, Permission, Role, RolePermission, Unauthorized, User, UserRole,
 };
 
-pub use judge::{Ask, Who};
+pub use authorize::{Access, Who};
 pub use rights::Rights;
 
 /// The name of the root user and of the root role. A user with this role has all permissions.
@@ -68,13 +68,13 @@ impl Users {
     }
 
     /// Whether authentication is on.
-    pub fn are_asked(&self) -> bool {
+    pub fn auth_enabled(&self) -> bool {
         self.all().is_some_and(|all| all.enabled)
     }
 
     /// The revision of the users while authentication is on, or 0 while it is off.
-    pub(super) fn asked_at(&self) -> u64 {
-        if self.are_asked() { self.revision() } else { 0 }
+    pub(super) fn auth_revision(&self) -> u64 {
+        if self.auth_enabled() { self.revision() } else { 0 }
     }
 
     pub fn revision(&self) -> u64 {

@@ -50,11 +50,11 @@ fn alice(revision: u64) -> Who<'static> {
 #[test]
 fn with_authentication_off_all_may_do_everything() {
     let mut users = Users::default();
-    assert_eq!(users.judge(Who::Anybody, Ask::Root), Ok(()));
+    assert_eq!(users.authorize(Who::Anybody, Access::Root), Ok(()));
     assert_eq!(users.change(&change(Change::Enable(Bytes::new()))), Err(Unauthorized::RootUserMissing));
     users.change(&change(Change::AddUser(user(ROOT)))).expect("added");
     assert_eq!(users.change(&change(Change::Enable(Bytes::new()))), Err(Unauthorized::RootRoleMissing));
-    assert_eq!(users.judge(Who::Anybody, Ask::Root), Ok(()));
+    assert_eq!(users.authorize(Who::Anybody, Access::Root), Ok(()));
 }
 
 #[test]
@@ -63,17 +63,17 @@ fn somebody_may_what_their_roles_allow() {
     let now = users.revision();
     let (r, w) = (KeyRange::One("r".into()), KeyRange::Between("w".into(), "x".into()));
     let denied = Err(Unauthorized::PermissionDenied);
-    assert_eq!(users.judge(alice(now), Ask::Login), Ok(()));
-    assert_eq!(users.judge(alice(now), Ask::Read(&r)), Ok(()));
-    assert_eq!(users.judge(alice(now), Ask::Write(&r)), denied);
-    assert_eq!(users.judge(alice(now), Ask::Write(&w)), Ok(()));
-    assert_eq!(users.judge(alice(now), Ask::Read(&w)), denied);
-    assert_eq!(users.judge(alice(now), Ask::Root), denied);
-    assert_eq!(users.judge(Who::User { name: "nobody", revision: now }, Ask::Login), denied);
-    assert_eq!(users.judge(Who::User { name: ROOT, revision: now }, Ask::Root), Ok(()));
-    assert_eq!(users.judge(Who::Anybody, Ask::Open), Ok(()));
-    assert_eq!(users.judge(Who::Anybody, Ask::Login), Err(Unauthorized::UserEmpty));
-    assert_eq!(users.judge(Who::Member, Ask::Root), Ok(()));
+    assert_eq!(users.authorize(alice(now), Access::Login), Ok(()));
+    assert_eq!(users.authorize(alice(now), Access::Read(&r)), Ok(()));
+    assert_eq!(users.authorize(alice(now), Access::Write(&r)), denied);
+    assert_eq!(users.authorize(alice(now), Access::Write(&w)), Ok(()));
+    assert_eq!(users.authorize(alice(now), Access::Read(&w)), denied);
+    assert_eq!(users.authorize(alice(now), Access::Root), denied);
+    assert_eq!(users.authorize(Who::User { name: "nobody", revision: now }, Access::Login), denied);
+    assert_eq!(users.authorize(Who::User { name: ROOT, revision: now }, Access::Root), Ok(()));
+    assert_eq!(users.authorize(Who::Anybody, Access::Open), Ok(()));
+    assert_eq!(users.authorize(Who::Anybody, Access::Login), Err(Unauthorized::UserEmpty));
+    assert_eq!(users.authorize(Who::Member, Access::Root), Ok(()));
 }
 
 #[test]
@@ -81,12 +81,12 @@ fn a_login_ends_with_the_password_it_was_made_with() {
     let mut users = asked(vec![]);
     let before = users.revision();
     users.change(&change(Change::ChangePassword(user("alice")))).expect("changed");
-    assert_eq!(users.judge(alice(before), Ask::Login), Err(Unauthorized::UserChanged));
-    assert_eq!(users.judge(alice(users.revision()), Ask::Login), Ok(()));
+    assert_eq!(users.authorize(alice(before), Access::Login), Err(Unauthorized::UserChanged));
+    assert_eq!(users.authorize(alice(users.revision()), Access::Login), Ok(()));
     let before = users.revision();
     users.change(&change(Change::DeleteUser("alice".to_owned()))).expect("deleted");
     users.change(&change(Change::AddUser(user("alice")))).expect("another alice");
-    assert_eq!(users.judge(alice(before), Ask::Login), Err(Unauthorized::UserChanged));
+    assert_eq!(users.authorize(alice(before), Access::Login), Err(Unauthorized::UserChanged));
 }
 
 #[test]
@@ -123,7 +123,7 @@ proptest! {
         let granted: Vec<_> = granted.into_iter().filter(|(start, end)| start < end).collect();
         let grants = granted.iter().map(|(start, end)| grant("role", Kind::Read, start, end)).collect();
         let users = asked(grants);
-        let may = |range: KeyRange| users.judge(alice(users.revision()), Ask::Read(&range)).is_ok();
+        let may = |range: KeyRange| users.authorize(alice(users.revision()), Access::Read(&range)).is_ok();
         prop_assert_eq!(
             may(KeyRange::One(start.clone().into())),
             granted.iter().any(|(from, to)| *from <= start && start < *to)

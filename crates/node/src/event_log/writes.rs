@@ -42,13 +42,13 @@ struct Untold {
 
 /// Shared by the writers and the task that logs the lines.
 #[derive(Clone, Default)]
-pub struct WriteStory(Arc<(Mutex<Untold>, Notify)>);
+pub struct WriteLog(Arc<(Mutex<Untold>, Notify)>);
 
 /// The texts for the commands of one batch, in their order. Only commands that change something are
 /// logged.
 pub struct Texts(Vec<String>);
 
-impl WriteStory {
+impl WriteLog {
     /// Makes the texts before the commands are proposed. `None`: this log level is off.
     pub fn texts(&self, commands: &[Command]) -> Option<Texts> {
         if !tracing::enabled!(target: TARGET, tracing::Level::DEBUG) {
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn many_writes_are_only_counted_and_what_changed_nothing_is_not() {
-        let story = WriteStory::default();
+        let story = WriteLog::default();
         let reply = |revision| Reply::Put { revision, create_revision: 1, version: 1, previous: None };
         let nothing = Reply::Deleted { revision: 9, deleted: 0, previous: Vec::new() };
         story.note(

@@ -12,7 +12,7 @@
 //! 3. Each node asks all others for their hash at the mark, and judges only itself (`judge`). A
 //!    node raises the alarm if its state differs from the majority's. If there is no majority, a
 //!    node raises the alarm if its state differs from the leader's.
-//! 4. A node in alarm ([`Alarm`]) serves no clients and gives up the leadership (`hand_over`),
+//! 4. A node in alarm ([`Alarm`]) serves no clients and gives up the leadership (`leader_transfer`),
 //!    also after a restart. It still votes and acknowledges entries, because its log is sound
 //!    (docs/adr/0009).
 //!

@@ -3,9 +3,9 @@
 //! - [`disk`] and [`compaction`] limit the log and the history.
 //! - [`state_check`] compares the replicas' states and raises an alarm if they differ.
 //! - [`leaderless`] notices that there has been no leader for some time.
-//! - [`at_rest`] leaves a mark after a clean stop.
+//! - [`clean_shutdown`] leaves a mark after a clean stop.
 
-pub mod at_rest;
+pub mod clean_shutdown;
 pub mod compaction;
 pub mod disk;
 pub mod leaderless;

@@ -73,7 +73,7 @@ struct Narrator {
 }
 
 /// Runs until the engine stops.
-pub async fn narrate(consensus: Consensus) {
+pub async fn run(consensus: Consensus) {
     let now = Instant::now();
     let mut narrator = Narrator {
         consensus: consensus.clone(),
@@ -117,7 +117,7 @@ impl Narrator {
         if settled && !dazed || wins || votes || misses_leader {
             let lines =
                 Story { last, now: &now, view: &view, me: self.consensus.me(), led: self.led }.lines();
-            lines.iter().for_each(|line| self.consensus.narrate(line));
+            lines.iter().for_each(|line| self.consensus.log_event(line));
             self.untold_since = None;
             self.led = if now.leads { Some(now.term) } else { self.led };
             self.last = Some(now);

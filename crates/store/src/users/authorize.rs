@@ -1,8 +1,8 @@
-//! Checks permissions. [`Users::judge`] is the only function that decides whether a caller may do
+//! Checks permissions. [`Users::authorize`] is the only function that decides whether a caller may do
 //! something.
 //!
 //! Reads and streams are checked when the request arrives. Commands are checked then, and again at
-//! their place in the log. [`StoreState::judge`] finds out which permissions a command needs. A
+//! their place in the log. [`StoreState::authorize`] finds out which permissions a command needs. A
 //! transaction needs the permissions for all its operations, in both branches and in nested
 //! transactions. A command that returns old values needs the permission to read them, and a change
 //! of a lease needs the permission to write the lease's keys.
@@ -27,7 +27,7 @@ pub enum Who<'a> {
 
 /// The permission that an operation needs.
 #[derive(Clone, Copy, Debug)]
-pub enum Ask<'a> {
+pub enum Access<'a> {
     /// No permission and no login.
     Open,
     /// A login, but no permission.
@@ -52,10 +52,10 @@ impl<'a> From<Option<&'a log::Caller>> for Who<'a> {
 
 impl Users {
     /// Returns `Ok` if the caller has the permission.
-    pub fn judge(&self, who: Who<'_>, ask: Ask<'_>) -> Result<(), Unauthorized> {
-        match ask {
-            Ask::Open => Ok(()),
-            ask => self.limits(who)?.map_or(Ok(()), |rights| rights.allow(ask)),
+    pub fn authorize(&self, who: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+        match access {
+            Access::Open => Ok(()),
+            access => self.limits(who)?.map_or(Ok(()), |rights| rights.allow(access)),
         }
     }
 
@@ -77,14 +77,14 @@ impl Users {
 }
 
 impl Rights {
-    fn allow(&self, ask: Ask<'_>) -> Result<(), Unauthorized> {
-        let allowed = match ask {
-            Ask::Open | Ask::Login => true,
-            Ask::Read(range) => self.read.cover(range),
-            Ask::ReadKey(key) => self.read.contain(key),
-            Ask::Write(range) => self.write.cover(range),
-            Ask::WriteKey(key) => self.write.contain(key),
-            Ask::Root => false,
+    fn allow(&self, access: Access<'_>) -> Result<(), Unauthorized> {
+        let allowed = match access {
+            Access::Open | Access::Login => true,
+            Access::Read(range) => self.read.cover(range),
+            Access::ReadKey(key) => self.read.contain(key),
+            Access::Write(range) => self.write.cover(range),
+            Access::WriteKey(key) => self.write.contain(key),
+            Access::Root => false,
         };
         if allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
     }
@@ -92,21 +92,21 @@ impl Rights {
 
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
-    pub fn judge(&self, command: &Command) -> Result<(), Unauthorized> {
+    pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
         let Some(rights) = self.applied.users.limits(Who::from(command.caller.as_ref()))? else {
             return Ok(());
         };
         match &command.op {
-            Some(Op::Put(put)) => self.judge_put(rights, put),
-            Some(Op::Delete(delete)) => judge_delete(rights, delete),
+            Some(Op::Put(put)) => self.authorize_put(rights, put),
+            Some(Op::Delete(delete)) => authorize_delete(rights, delete),
             // The reply tells the value.
             Some(Op::Increment(log::Increment { key, .. })) => {
-                rights.allow(Ask::WriteKey(key)).and_then(|()| rights.allow(Ask::ReadKey(key)))
+                rights.allow(Access::WriteKey(key)).and_then(|()| rights.allow(Access::ReadKey(key)))
             }
-            Some(Op::Txn(txn)) => self.judge_txn(rights, txn),
+            Some(Op::Txn(txn)) => self.authorize_txn(rights, txn),
             Some(Op::LeaseGrant(_)) | None => Ok(()),
             Some(Op::LeaseRevoke(log::LeaseRevoke { id }) | Op::LeaseRenew(log::LeaseRenew { id })) => {
-                self.judge_lease(rights, *id)
+                self.authorize_lease(rights, *id)
             }
             Some(
                 Op::Compact(_)
@@ -115,42 +115,42 @@ impl StoreState {
                 | Op::LeaseExpire(_)
                 | Op::LeaseTick(_)
                 | Op::StateCheck(_),
-            ) => rights.allow(Ask::Root),
+            ) => rights.allow(Access::Root),
         }
     }
 
-    fn judge_put(&self, rights: &Rights, put: &Put) -> Result<(), Unauthorized> {
-        rights.allow(Ask::WriteKey(&put.key))?;
+    fn authorize_put(&self, rights: &Rights, put: &Put) -> Result<(), Unauthorized> {
+        rights.allow(Access::WriteKey(&put.key))?;
         // A key with a lease is deleted when the lease ends. So a caller that may not end the lease
         // may not attach a key to it either.
-        self.judge_lease(rights, put.lease)?;
-        if put.prev_kv { rights.allow(Ask::ReadKey(&put.key)) } else { Ok(()) }
+        self.authorize_lease(rights, put.lease)?;
+        if put.prev_kv { rights.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
     }
 
     /// The end of a lease deletes its keys, so the caller needs the permission to write all of
     /// them.
-    fn judge_lease(&self, rights: &Rights, id: i64) -> Result<(), Unauthorized> {
-        self.leases.keys(id).try_for_each(|key| rights.allow(Ask::WriteKey(key)))
+    fn authorize_lease(&self, rights: &Rights, id: i64) -> Result<(), Unauthorized> {
+        self.leases.keys(id).try_for_each(|key| rights.allow(Access::WriteKey(key)))
     }
 
-    fn judge_txn(&self, rights: &Rights, txn: &Txn) -> Result<(), Unauthorized> {
+    fn authorize_txn(&self, rights: &Rights, txn: &Txn) -> Result<(), Unauthorized> {
         for compare in &txn.compares {
-            rights.allow(Ask::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
+            rights.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
         }
         txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.op {
             Some(txn_op::Op::Range(range)) => {
-                rights.allow(Ask::Read(&KeyRange::of_request(&range.key, &range.range_end)))
+                rights.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
             }
-            Some(txn_op::Op::Put(put)) => self.judge_put(rights, put),
-            Some(txn_op::Op::Delete(delete)) => judge_delete(rights, delete),
-            Some(txn_op::Op::Txn(nested)) => self.judge_txn(rights, nested),
+            Some(txn_op::Op::Put(put)) => self.authorize_put(rights, put),
+            Some(txn_op::Op::Delete(delete)) => authorize_delete(rights, delete),
+            Some(txn_op::Op::Txn(nested)) => self.authorize_txn(rights, nested),
             None => Ok(()),
         })
     }
 }
 
-fn judge_delete(rights: &Rights, delete: &Delete) -> Result<(), Unauthorized> {
+fn authorize_delete(rights: &Rights, delete: &Delete) -> Result<(), Unauthorized> {
     let range = KeyRange::of_request(&delete.key, &delete.range_end);
-    rights.allow(Ask::Write(&range))?;
-    if delete.prev_kv { rights.allow(Ask::Read(&range)) } else { Ok(()) }
+    rights.allow(Access::Write(&range))?;
+    if delete.prev_kv { rights.allow(Access::Read(&range)) } else { Ok(()) }
 }

@@ -16,10 +16,14 @@ use bellwether_base::env::{Disk, Workers, World};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
 
-use super::hand_over::HandOver;
+use super::event_log::writes::WriteLog;
 use super::health::{Exit, Health};
+use super::leader_transfer::LeaderTransfer;
 use super::lease_clock::LeaseClock;
 use super::leases::Leases;
+use super::maintenance::disk::DiskSpace;
+use super::maintenance::state_check::{Checks, StateComparer};
+use super::maintenance::{clean_shutdown, compaction};
 use super::membership::addresses::{self, Locator};
 use super::membership::bootstrap::run::Bootstrap;
 use super::membership::changes::Members;
@@ -29,18 +33,14 @@ use super::membership::identity::Identity;
 use super::membership::register::{Progress, Registration};
 use super::membership::runs::Runs;
 use super::membership::takeover;
-use super::narrate::writes::WriteStory;
 use super::peers::{Running, watch_refusals};
 use super::reads::{ClusterReads, Reads};
 use super::session::{Backups, Logins};
-use super::upkeep::disk::DiskSpace;
-use super::upkeep::state_check::{Checks, StateComparer};
-use super::upkeep::{at_rest, compaction};
 use super::watch::Ended;
 use super::writes::batch::Clocks;
 use super::writes::formats::Versions;
 use super::writes::{Writer, Writes};
-use super::{Node, Shared, narrate, watch};
+use super::{Node, Shared, event_log, watch};
 use crate::data_dir::forget_log_and_store;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::jumping_clock::JumpingClock;
@@ -166,7 +166,7 @@ impl Node {
             metrics,
             log,
             store,
-            rested: at_rest::take(disk.as_ref())?,
+            had_clean_shutdown: clean_shutdown::take(disk.as_ref())?,
             running: Arc::default(),
             started: Instant::now(),
         };
@@ -211,7 +211,7 @@ impl Node {
         self.shared.watching.end(Ended::Stopping);
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.announce_draining();
-        running.hand_over.give_up("before the stop").await;
+        running.leader_transfer.give_up("before the stop").await;
     }
 
     /// Returns when this member has known no leader for some election timeouts.
@@ -239,7 +239,7 @@ impl Node {
         if self.shared.health.is_draining()
             && self.shared.reads.has_recovered()
             && store.durable().last == store.applied().last
-            && let Err(error) = at_rest::leave(self.shared.world.disk.as_ref())
+            && let Err(error) = clean_shutdown::leave(self.shared.world.disk.as_ref())
         {
             tracing::warn!(%error, "cannot record the clean shutdown; local reads will wait for a leader after the next start");
         }
@@ -258,7 +258,7 @@ impl Node {
         let (consensus, refusals) = started.map_err(Exit::failed)?;
         let lease = LeaseClock::new(consensus.clone(), store.clone());
         let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
-        let story = WriteStory::default();
+        let story = WriteLog::default();
         let founding_format = local.identity.lock().founding_format();
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
         let writer = Writer {
@@ -272,12 +272,14 @@ impl Node {
         };
         let queue_bytes = config.memory.queue_bytes;
         let (writes, batcher) = Writes::new(writer, health.clone(), metrics.clone(), queue_bytes);
-        let (reads, confirmer) = ClusterReads::new(consensus.clone(), lease.clone(), self.shared.rested);
+        let (reads, confirmer) =
+            ClusterReads::new(consensus.clone(), lease.clone(), self.shared.had_clean_shutdown);
         self.shared.reads.join(reads.clone());
         let (election, leader) = (config.election, consensus.clone());
-        let hand_over = Arc::new(HandOver { consensus: leader, writes: writes.clone(), election });
+        let leader_transfer =
+            Arc::new(LeaderTransfer { consensus: leader, writes: writes.clone(), election });
         let comparer = self.compare_states(consensus.clone(), clocks, tasks);
-        tasks.spawn(hand_over.clone().give_way(health.clone()));
+        tasks.spawn(leader_transfer.clone().give_way(health.clone()));
         tasks.spawn(batcher);
         tasks.spawn(confirmer);
         let leases = Leases {
@@ -292,7 +294,7 @@ impl Node {
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
         tasks.spawn(election::drive(consensus.clone(), election, metrics.clone()));
-        tasks.spawn(narrate::narrate(consensus.clone()));
+        tasks.spawn(event_log::run(consensus.clone()));
         tasks.spawn(story.tell(consensus.clone()));
         // It works for clients.
         let feeding = feed_watchers(self.shared.watching.clone(), consensus.clone(), health.clone());
@@ -303,7 +305,7 @@ impl Node {
         let members = Arc::new(Members {
             local: local.clone(),
             consensus: consensus.clone(),
-            hand_over: hand_over.clone(),
+            leader_transfer: leader_transfer.clone(),
             health: health.clone(),
             versions,
             metrics: metrics.clone(),
@@ -316,7 +318,7 @@ impl Node {
             let pool = consensus.pool().clone();
             tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
         }
-        let running = Running { consensus, writes, reads, hand_over, members, registration, comparer };
+        let running = Running { consensus, writes, reads, leader_transfer, members, registration, comparer };
         // A node joins a cluster only once.
         Ok(self.shared.running.get_or_init(|| Arc::new(running)))
     }

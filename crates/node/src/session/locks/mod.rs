@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
-use bellwether_store::{Ask, Store};
+use bellwether_store::{Access, Store};
 
 use super::kv::failed;
 use super::ops::{
@@ -32,7 +32,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(20);
 const OBSERVED_AT_ONCE: PageLimit = PageLimit { rows: 1024, bytes: 1 << 20 };
 
 /// All keys of one queue.
-struct Line {
+struct Queue {
     prefix: Vec<u8>,
 }
 
@@ -63,7 +63,7 @@ pub struct LeaderSeen {
     reader: HistoryReader,
 }
 
-impl Line {
+impl Queue {
     fn of(name: &[u8]) -> Self {
         Self { prefix: [name, b"/"].concat() }
     }
@@ -138,7 +138,7 @@ impl Session {
     /// Takes a place in the queue `name`, or finds the place that the lease already has. Lease 0: a
     /// lease is made for the place.
     pub async fn line_up(&self, name: &[u8], lease: i64, value: Bytes, timeout: Duration) -> Result<LinedUp> {
-        let line = Line::of(name);
+        let line = Queue::of(name);
         if lease != 0 {
             return self.take_place(&line, lease, false, value, timeout).await;
         }
@@ -155,7 +155,7 @@ impl Session {
 
     async fn take_place(
         &self,
-        line: &Line,
+        line: &Queue,
         lease: i64,
         own_lease: bool,
         value: Bytes,
@@ -185,12 +185,12 @@ impl Session {
     /// This member's store is enough to decide that, even if it is behind: no contender can come in
     /// before this place, and a deleted key does not come back.
     pub async fn await_turn(&self, name: &[u8], place: &Place, timeout: Duration) -> Result<()> {
-        let line = Line::of(name);
+        let line = Queue::of(name);
         let min_revision = Some(place.created);
         let options =
             ReadOptions { consistency: Consistency::Local, min_revision, timeout, awaits_leader: false };
         self.readable(options).await?;
-        let node = self.authorize(Ask::Read(&line.range()))?;
+        let node = self.authorize(Access::Read(&line.range()))?;
         while let Some(before) =
             line.before(&node.store, place.created).map_err(|error| failed(error, None))?
         {
@@ -206,7 +206,7 @@ impl Session {
     /// Whether the contender's key still exists. The key is deleted when its lease ends.
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let store = &self.authorize(Ask::ReadKey(&place.key))?.store;
+        let store = &self.authorize(Access::ReadKey(&place.key))?.store;
         is_there(store, &place.key, place.created).map_err(|error| failed(error, None))
     }
 
@@ -267,8 +267,8 @@ impl Session {
     /// number of all contenders.
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let line = Line::of(name);
-        let head = line.head(&self.authorize(Ask::Read(&line.range()))?.store);
+        let line = Queue::of(name);
+        let head = line.head(&self.authorize(Access::Read(&line.range()))?.store);
         head.map_err(|error| failed(error, None))
     }
 
@@ -279,16 +279,16 @@ impl Session {
         lease: i64,
         options: WriteOptions,
     ) -> Result<Written<Deleted>> {
-        let range = KeyRange::One(Line::of(name).key(lease));
+        let range = KeyRange::One(Queue::of(name).key(lease));
         self.delete(Delete { range, prev_kv: false }, None, options).await
     }
 
     /// Waits until the election has a leader.
     pub async fn next_leader(&self, name: &[u8]) -> Result<LeaderSeen> {
-        let line = Line::of(name);
-        let node = self.authorize(Ask::Read(&line.range()))?;
+        let line = Queue::of(name);
+        let node = self.authorize(Access::Read(&line.range()))?;
         let seen = node.reads.look_until(|store| line.leads(store)).await?;
-        self.authorize(Ask::Read(&line.range()))?;
+        self.authorize(Access::Read(&line.range()))?;
         seen.map_err(|error| failed(error, None))
     }
 
@@ -297,8 +297,8 @@ impl Session {
     /// [`Session::next_leader`] finds the present leader and value.
     pub async fn next_value(&self, seen: &mut LeaderSeen) -> Result<Option<KeyValue>> {
         let key = seen.leader.key.clone();
-        let next = self.authorize(Ask::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
-        self.authorize(Ask::ReadKey(&key))?;
+        let next = self.authorize(Access::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
+        self.authorize(Access::ReadKey(&key))?;
         next.map_err(|error| failed(error, None))
     }
 }
@@ -348,11 +348,11 @@ mod tests {
 
     #[test]
     fn keys_are_named_as_etcd_names_them() {
-        let line = Line::of(b"jobs");
+        let line = Queue::of(b"jobs");
         assert_eq!(line.key(0x7fa), "jobs/7fa");
         assert_eq!(line.key(-95), "jobs/-5f");
         assert_eq!(line.key(i64::MIN), "jobs/-8000000000000000");
         assert_eq!(line.range(), KeyRange::Between("jobs/".into(), "jobs0".into()));
-        assert_eq!(Line::of(b"").range(), KeyRange::Between("/".into(), "0".into()));
+        assert_eq!(Queue::of(b"").range(), KeyRange::Between("/".into(), "0".into()));
     }
 }

@@ -24,13 +24,13 @@ const POLL: Duration = Duration::from_millis(2);
 /// How often a leader in alarm looks for a member that can take over.
 const GIVE_WAY: Duration = Duration::from_millis(500);
 
-pub struct HandOver {
+pub struct LeaderTransfer {
     pub consensus: Consensus,
     pub writes: Arc<Writes>,
     pub election: ElectionPolicy,
 }
 
-impl HandOver {
+impl LeaderTransfer {
     /// Hands over the leadership of a node in alarm, as soon as another member can take over.
     pub async fn give_way(self: Arc<Self>, health: Arc<Health>) {
         let mut ticks = tokio::time::interval(GIVE_WAY);
@@ -138,7 +138,7 @@ impl HandOver {
     async fn transfer(&self, to: MemberId, why: &str) {
         let view = self.consensus.view();
         let name = view.member(to).map(|member| member.name.to_string()).unwrap_or_default();
-        self.consensus.narrate(&format!("Handing over to {name} {why}"));
+        self.consensus.log_event(&format!("Handing over to {name} {why}"));
         self.consensus.transfer(to).await;
         soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;
     }

@@ -19,7 +19,7 @@ use bellwether_base::env::net::Remote;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
-use bellwether_store::{Ask, ReadError, Store, Who};
+use bellwether_store::{Access, ReadError, Store, Who};
 
 use super::kv::failed;
 use super::{IdempotencyKey, ReadOptions};
@@ -125,15 +125,20 @@ impl Session {
         self.running().ok_or_else(|| self.node().health.no_cluster())
     }
 
-    /// Gives access to the node if the caller has the permission `ask`.
-    pub(super) fn authorize(&self, ask: Ask<'_>) -> Result<&Shared> {
-        self.store().judge_ask(self.caller.who(), ask)?;
+    /// Gives access to the node if the caller has the permission `access`.
+    pub(super) fn authorize(&self, access: Access<'_>) -> Result<&Shared> {
+        self.store().authorize_access(self.caller.who(), access)?;
         Ok(self.node())
     }
 
     /// Whether authentication is on.
+    pub fn auth_enabled(&self) -> bool {
+        self.store().auth_enabled()
+    }
+
+    #[deprecated(note = "use `auth_enabled`")]
     pub fn asks_who(&self) -> bool {
-        self.store().asks_who()
+        self.auth_enabled()
     }
 
     /// Whether the caller may know the members of the cluster and their addresses.
@@ -142,7 +147,7 @@ impl Session {
     }
 
     pub fn require_login(&self) -> Result<()> {
-        self.authorize(Ask::Login).map(drop)
+        self.authorize(Access::Login).map(drop)
     }
 
     /// Returns an error if the caller may not read this node's metrics.
@@ -152,22 +157,22 @@ impl Session {
 
     /// Returns an error if the caller does not have the role `root`.
     pub fn require_root(&self) -> Result<()> {
-        self.authorize(Ask::Root).map(drop)
+        self.authorize(Access::Root).map(drop)
     }
 
-    /// Returns the result of `read`, at the revision `at`, if the caller has the permission `ask`. The
+    /// Returns the result of `read`, at the revision `at`, if the caller has the permission `access`. The
     /// permission is checked again after the read, because users or permissions may have changed in the
     /// meantime.
     pub(super) fn look<T>(
         &self,
-        ask: Ask<'_>,
+        access: Access<'_>,
         at: Option<Revision>,
         read: impl FnOnce(&Store) -> Result<T, ReadError>,
     ) -> Result<T> {
-        let asked_at = self.store().asked_at();
-        let found = read(&self.authorize(ask)?.store).map_err(|error| failed(error, at))?;
-        if self.store().asked_at() != asked_at {
-            self.authorize(ask)?;
+        let auth_revision = self.store().auth_revision();
+        let found = read(&self.authorize(access)?.store).map_err(|error| failed(error, at))?;
+        if self.store().auth_revision() != auth_revision {
+            self.authorize(access)?;
         }
         Ok(found)
     }
@@ -176,9 +181,9 @@ impl Session {
     /// checks the command again; this check only refuses early. Before it refuses, it waits for the
     /// newest users and permissions, which this member may not have yet.
     pub(super) async fn admit(&self, command: &log::Command, timeout: Duration) -> Result<&Writes> {
-        if self.store().judge(command).is_err() {
+        if self.store().authorize(command).is_err() {
             Box::pin(self.readable(ReadOptions::newest(false, timeout))).await?;
-            self.store().judge(command)?;
+            self.store().authorize(command)?;
         }
         Ok(&self.require_running()?.writes)
     }
