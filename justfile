@@ -26,11 +26,11 @@ sim histories="20":
 
 # All tests of the simulation, optimised.
 sim-test:
-    cargo test --release -p bellwether-sim
+    cargo test --release --config .cargo/simulation.toml -p bellwether-sim
 
 # One history, or another scenario of `just sim-run --help`.
 sim-run *arguments:
-    cargo run --release -p bellwether-sim --example sim -- {{arguments}}
+    cargo run --release --config .cargo/simulation.toml -p bellwether-sim --example sim -- {{arguments}}
 
 # Every planted bug must be noticed within this number of seeds.
 sim-bugs seeds="20":
