@@ -11,6 +11,7 @@ mod certificate;
 mod clients;
 mod config;
 pub mod issue;
+mod members;
 mod setup;
 #[cfg(test)]
 mod tests;

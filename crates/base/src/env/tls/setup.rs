@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_client::tls::AnyCertificate;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
@@ -18,6 +17,7 @@ use super::MEMBER_PROTOCOL;
 use super::certificate::{self, Certificate};
 use super::clients::ClientVerifier;
 use super::config::{Certificates, TlsConfig, TlsVersion};
+use super::members::ProvedBySecret;
 use crate::env::from_files::cannot_use;
 
 /// The protocols that clients may choose.
@@ -174,9 +174,10 @@ impl SideFiles {
                     .build()
                     .map_err(|error| error.to_string())?,
             ),
-            // Instead of a certificate, the other member proves that it has the cluster's secret, bound to
-            // this connection.
-            None => config.dangerous().with_custom_certificate_verifier(AnyCertificate::of(provider)),
+            None => {
+                let verifier = ProvedBySecret(provider.signature_verification_algorithms);
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
         };
         let config = config.with_client_auth_cert(self.chain.clone(), self.key.clone_key());
         let mut config = config.map_err(|error| error.to_string())?;
