@@ -1,4 +1,16 @@
 //! What the client protocols share.
+//!
+//! Plain HTTP and etcd's gRPC arrive on the same port and reach the same node, so they must obey the same limits and
+//! know the same users. For example, 1,000 requests over HTTP leave 1,000 fewer places for calls over gRPC. Both
+//! protocols therefore take the same steps before their handler runs:
+//!
+//! 1. Look up the request's [`terms`] in the protocol's table.
+//! 2. Take a place from [`admission`], or refuse at once. Long work also queues in [`long_reads`].
+//! 3. Find the user in the [`credentials`], which gives the session for the handler.
+//!
+//! [`limits`] lists all limits in the order in which a write meets them. This crate decides nothing about data: the
+//! node's session does.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 pub mod admission;
 mod body;

@@ -1,4 +1,20 @@
 //! The limits for clients, each with its reason.
+//!
+//! A `PUT` meets these limits, in this order. Each refuses the write before anything has changed, except the last.
+//!
+//! | limit | set by | enforced in |
+//! |---|---|---|
+//! | open connections | `MAX_CONNECTIONS`, [`RESERVED_CONNECTIONS`] | server: `transport` |
+//! | time and size of the head | [`HEADER_READ_TIMEOUT`], [`MAX_HEADER_BYTES`] | server: `transport` |
+//! | requests at once | `MAX_INFLIGHT_REQUESTS` | [`crate::admission`] |
+//! | length of the key | [`MAX_KEY_BYTES`] | http: `key` |
+//! | time and size of the body | `BODY_TIMEOUT`, [`MAX_BODY_BYTES`], [`MAX_VALUE_BYTES`] | http: `body`, `key` |
+//! | memory of all bodies | the memory budget | http: `memory` |
+//! | long values that wait to be parsed | [`MAX_WAITING`](crate::long_reads::MAX_WAITING) | [`crate::long_reads`] |
+//! | room in the store and on the disk | `QUOTA_BACKEND_BYTES`, `MIN_FREE_BYTES` | node: `writes` |
+//! | writes that wait | `MAX_QUEUED_WRITES`, the memory budget | node: `writes::queue` |
+//! | applied rows that the disk lacks | `MAX_DISK_WAIT`, the memory budget | node: `writes` |
+//! | time until the commit | `REQUEST_TIMEOUT_MS` | node: `writes` |
 
 use std::time::Duration;
 

@@ -1,5 +1,17 @@
 //! What every part of Bellwether shares.
+//!
+//! The most important thing here is the *seam* to the outside world ([`env`](mod@env)). A node never opens a file or a
+//! socket, reads the wall clock, or draws a random number by itself: it asks its [`env::World`]. The program passes in
+//! the real world. The simulation passes in one whose disk can lose power and whose network can lose packets, and so
+//! runs the unchanged node through thousands of seeded failures in one thread.
+//!
+//! - [`types`]: ids, terms, revisions and other small values.
+//! - [`error`]: the reasons for which a request fails. Each tells the caller whether anything may have changed.
+//! - [`proto`]: the messages of the log, of the data directory, and between members.
+//! - [`metrics`]: the counters and histograms to which every crate adds.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
 pub mod metrics;

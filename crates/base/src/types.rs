@@ -17,6 +17,7 @@ pub const MAX_NAME_BYTES: usize = 253;
 
 /// A node's name, as people write it (`NODE_ID`). Names sort naturally: `node-2` before `node-10`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize)]
+#[cfg_attr(feature = "testing", derive(Default))]
 pub struct MemberName(String);
 
 impl MemberName {
@@ -135,7 +136,7 @@ impl Ack {
     }
 }
 
-/// The rule that decides which node becomes leader when the old one is lost; see `consensus::election`.
+/// The rule that decides which node becomes leader when the old one is lost; see `bellwether_raft::election`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ElectionPolicy {
     /// Every node may start an election after a random timeout (Raft, section 5.2; thesis, section 9.6).
@@ -174,9 +175,10 @@ pub enum Consistency {
 }
 
 /// A node's role, as it is reported to people.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     Leader,
+    #[default]
     Follower,
     Candidate,
 }

@@ -1,4 +1,11 @@
-//! etcd's services, for etcd's clients: the same names, texts and meanings, on the same store.
+//! Everything that makes a node a drop-in replacement for etcd. The other crates do not depend on this one.
+//!
+//! An etcd user brings four things, and each is translated at the border:
+//!
+//! - clients, for which this crate has etcd's gRPC services ([`calls`]) and their JSON `gateway`;
+//! - a command line, whose [`flags`] become our settings;
+//! - dashboards, which find our [`metrics`] under etcd's names;
+//! - a data directory, from which a node founds its cluster ([`takeover`]).
 //!
 //! A call with one request and one reply goes through [`Api::handle_call`]. Such a call arrives from tonic's
 //! services, or from [`Direct`] if it is one of the most frequent calls. [`Api::handle_call`] admits the call,
@@ -9,15 +16,12 @@
 //! Any member answers. It forwards writes and linearizable reads to the leader. If there is no leader, these
 //! requests wait for one, for as long as a request may take. Every refusal is a [`Refused`], which has etcd's
 //! texts and codes.
-//!
-//! `storage/mvcc` decides what a request does, and `node` when it happens.
-//! `docs/etcd-compatibility.md` lists the differences from etcd, and the reasons.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod auth;
 pub mod calls;
 mod check;
 mod cluster;
-mod contend;
 mod convert;
 mod direct;
 mod election;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tonic::Request;
 
+use super::long_calls::Waiter;
 use super::{Answer, Api, Refused, Result};
 use bellwether_etcd_api::etcdserverpb::DeleteRangeRequest;
 use bellwether_etcd_api::v3lockpb::lock_server::Lock as Service;
@@ -26,6 +27,48 @@ impl Service for Lock {
 }
 
 impl Api {
+    /// Puts the caller into the queue, and calls `served` when the caller is first. The waiter gets the
+    /// result of `served`. A caller that is not served, or that has disconnected by then, leaves the queue.
+    pub async fn contend<T, F>(
+        self,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+        served: impl FnOnce(Api, LinedUp) -> F,
+        mut waiter: Waiter<T>,
+    ) where
+        F: Future<Output = Result<T>>,
+    {
+        let (session, timeout) = (self.session.clone(), self.timeout());
+        let lined_up = match session.line_up(&name, lease, value, timeout).await {
+            Ok(lined_up) => lined_up,
+            Err(error) => {
+                waiter.answer(Err(Refused::from(error).in_service()));
+                return;
+            }
+        };
+        let place = lined_up.place.clone();
+        // If the place was first before this call, an earlier call with the same lease holds it.
+        let ours = lined_up.found.is_none() || !lined_up.first;
+
+        let work = async {
+            if !lined_up.first {
+                session.wait_for_turn(&name, &place, timeout).await?;
+            }
+            served(self, lined_up).await
+        };
+        let result = tokio::select! { biased;
+            result = work => result,
+            () = waiter.gone() => Err(Refused::SessionExpired),
+        };
+
+        let served = result.is_ok();
+        let told = waiter.answer(result.map_err(Refused::in_service));
+        if ours && !(served && told) {
+            session.leave_line(&place, timeout).await;
+        }
+    }
+
     /// Replies to a client whose turn has come. Checks the place again after a wait, because the lease may
     /// have expired meanwhile.
     async fn locked(self, lined_up: LinedUp) -> Result<LockResponse> {

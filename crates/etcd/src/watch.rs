@@ -4,7 +4,7 @@
 //! login is not valid, the response says so, and the stream and its other watches go on.
 //!
 //! Each stream has one task, which reads the requests and writes the responses. While a client does not read,
-//! its task stands still, and no events gather for it: see `node/watch`. The events arrive encoded, and all
+//! its task stands still, and no events gather for it: see the node's `watch`. The events arrive encoded, and all
 //! clients that watch the same keys share them. So the response is a type of our own ([`Response`]), which on
 //! the wire is the same as etcd's.
 

@@ -3,7 +3,7 @@
 
 use axum::body;
 
-use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, memory, queue, scrape, value};
+use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, locks, memory, scrape, value};
 use crate::routes::HTTP;
 use crate::routes::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use bellwether_api::limits::Limits;
@@ -109,7 +109,7 @@ fn every_limit() {
     says(&["`limit` (1 to", &MAX_ROWS.to_string()]);
     says(&["`timeout=`", &format!("{} s", MAX_TIMEOUT_MS / 1000)]);
     says(&["`wait", &format!("{} minutes", MAX_WAIT_MS / 60_000)]);
-    says(&["A name has", &queue::MAX_NAME_BYTES.to_string()]);
+    says(&["A name has", &locks::MAX_NAME_BYTES.to_string()]);
     says(&["conditions and", &MAX_TXN_OPS.to_string()]);
     says(&["A body must arrive", &seconds(super::body::BODY_TIMEOUT)]);
     says(&["| first byte", &seconds(limits.first_byte_timeout)]);

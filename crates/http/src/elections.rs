@@ -9,8 +9,7 @@ use serde::Serialize;
 
 use super::error::{ApiError, ApiResult};
 use super::leases::LeaseId;
-use super::locks::GivenUpReply;
-use super::queue::{self, Contender, HeldReply, Name, Served};
+use super::locks::{self, GivenUpReply, HeldReply, Name};
 use super::reply::{self, OCTETS};
 use super::value::{self, ShownValue};
 use super::{App, MAX_VALUE_BYTES, body, query};
@@ -57,20 +56,18 @@ async fn value_in(app: &App, parts: &Parts, body: impl RequestBody) -> Result<Op
 pub async fn campaign(app: &App, session: &Session, parts: &Parts, body: impl RequestBody) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::Campaign.query())?;
     let _place = app.long_calls.enter()?;
-    let Name { name, queue } = Name::of(parts, Route::Campaign, KIND)?;
+    let name = Name::of(parts, Route::Campaign, KIND)?;
     let value = value_in(app, parts, body).await?.unwrap_or_default();
-    let served = Contender::new(session, parts, &params, queue, value)?.contend().await?;
-    let Served { lease, ttl_s: ttl, fencing_token, revision } = served;
-    Ok(reply::written(session, revision, &HeldReply { name: &name, lease, fencing_token, ttl, revision }))
+    locks::contend(session, parts, &params, name, value).await
 }
 
 /// Renews the leader's lease. With a body, the leader also proclaims a new value.
 pub async fn proclaim(app: &App, session: &Session, parts: &Parts, body: impl RequestBody) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::Proclaim.query())?;
     let Name { name, queue } = Name::of(parts, Route::Proclaim, KIND)?;
-    let (lease, timeout) = (queue::lease(&params)?, reply::timeout(session, &params));
+    let (lease, timeout) = (locks::lease(&params)?, reply::timeout(session, &params));
     let value = value_in(app, parts, body).await?;
-    let (led, ttl) = queue::renew(session, &queue, lease, timeout).await?;
+    let (led, ttl) = locks::renew_head(session, &queue, lease, timeout).await?;
     let (fencing_token, mut revision) = (led.create_revision, session.revision());
     if let Some(value) = value {
         let proclaimed = session.proclaim(led.key, fencing_token.cast_signed(), lease.0, value, timeout);
@@ -86,8 +83,8 @@ pub async fn proclaim(app: &App, session: &Session, parts: &Parts, body: impl Re
 pub async fn resign(session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::Resign.query())?;
     let Name { name, queue } = Name::of(parts, Route::Resign, KIND)?;
-    let lease = queue::lease(&params)?;
-    let revision = queue::give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
+    let lease = locks::lease(&params)?;
+    let revision = locks::give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
     Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
 }
 

@@ -1,22 +1,16 @@
-//! JSON over HTTP: the routes of the course chapter (`/status`, `/key/{key}`), our own routes under `/v1`,
-//! health checks and metrics.
+//! JSON over HTTP: the routes of the course chapter (`/status`, `/key/{key}`), our own routes under `/v1`, health
+//! checks, metrics and the files of the [`web`] page.
 //!
-//! [`Api::dispatch`] answers every request:
+//! [`Api::dispatch`] answers every request, for example `PUT /key/name`:
 //!
-//! 1. The table of [`surfaces`] says which handler serves this method and path.
+//! 1. The table of [`routes`] says which handler serves this method and path.
 //! 2. [`Admission`] refuses requests beyond its limit, and [`credentials`] says which user sent the request.
-//! 3. The handler parses the request, makes one call on the node's session, and builds the reply with
-//!    [`reply`]. Every refusal is an [`error::ApiError`].
+//! 3. The handler, here [`key::put`], parses the request, makes one call on the node's session, and builds the reply
+//!    with [`reply`]. Every refusal is an [`error::ApiError`].
 //! 4. Every reply, also a refusal, gets its CORS headers, and its duration is measured.
 //!
-//! [`memory`] counts the bytes that bodies and replies hold. Long work queues in [`bellwether_api::long_reads`].
-//!
-//! The whole API is the fallback of a router instead of one route per path. So 404, 405 and CORS have one
-//! place, and keys come from the raw path, which axum would decode into new memory. Other protocols on the
-//! same port are routes of the same router, and must not bring a fallback of their own. Requests for keys may
-//! bypass the router: see [`Api::is_for_a_key`].
-//!
-//! `docs/http-api.md` describes the API for users. Every change here needs a change there.
+//! [`memory`] counts the bytes that bodies and replies hold.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod body;
 mod changes;
@@ -46,7 +40,6 @@ mod openapi;
 mod page;
 mod percent;
 mod query;
-mod queue;
 mod range;
 mod reply;
 pub mod routes;

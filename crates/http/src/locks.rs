@@ -1,4 +1,7 @@
-//! `/v1/locks/{name}`: locks, which are also those of etcd's clients.
+//! `/v1/locks/{name}`: locks, which are also those of etcd's clients. Elections share the second half of
+//! this file.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -6,14 +9,18 @@ use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::error::ApiResult;
-use super::leases::LeaseId;
-use super::queue::{self, Contender, HeldReply, Name, Served};
-use super::{App, query, reply};
+use super::error::{ApiError, ApiResult};
+use super::leases::{self, LeaseId};
+use super::query::{self, Params};
+use super::{App, idempotency, reply};
 use crate::routes::Route;
+use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::Revision;
-use bellwether_node::session::Session;
+use bellwether_node::session::ops::KeyValue;
+use bellwether_node::session::{Contender, Served, Session, WriteOptions};
 
+/// The longest name of a lock or an election in bytes, as for a file.
+pub const MAX_NAME_BYTES: usize = 255;
 const KIND: &str = "locks";
 
 #[derive(Serialize, JsonSchema)]
@@ -39,17 +46,14 @@ pub struct GivenUpReply<'a> {
 pub async fn acquire(app: &App, session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::AcquireLock.query())?;
     let _place = app.long_calls.enter()?;
-    let Name { name, queue } = Name::of(parts, Route::AcquireLock, KIND)?;
-    let served = Contender::new(session, parts, &params, queue, Bytes::new())?.contend().await?;
-    let Served { lease, ttl_s: ttl, fencing_token, revision } = served;
-    Ok(reply::written(session, revision, &HeldReply { name: &name, lease, fencing_token, ttl, revision }))
+    contend(session, parts, &params, Name::of(parts, Route::AcquireLock, KIND)?, Bytes::new()).await
 }
 
 pub async fn renew(session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::RenewLock.query())?;
     let Name { name, queue } = Name::of(parts, Route::RenewLock, KIND)?;
-    let lease = queue::lease(&params)?;
-    let (held, ttl) = queue::renew(session, &queue, lease, reply::timeout(session, &params)).await?;
+    let lease = lease(&params)?;
+    let (held, ttl) = renew_head(session, &queue, lease, reply::timeout(session, &params)).await?;
     let (fencing_token, revision) = (held.create_revision, session.revision());
     Ok(reply::written(session, revision, &HeldReply { name: &name, lease, fencing_token, ttl, revision }))
 }
@@ -57,8 +61,8 @@ pub async fn renew(session: &Session, parts: &Parts) -> ApiResult {
 pub async fn release(session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::ReleaseLock.query())?;
     let Name { name, queue } = Name::of(parts, Route::ReleaseLock, KIND)?;
-    let lease = queue::lease(&params)?;
-    let revision = queue::give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
+    let lease = lease(&params)?;
+    let revision = give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
     Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
 }
 
@@ -75,4 +79,106 @@ pub async fn get(session: &Session, parts: &Parts) -> ApiResult {
         revision: found.revision,
     };
     Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+}
+
+/// The reply to a client that holds a lock, or that leads an election.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HeldReply<'a> {
+    pub name: &'a str,
+    pub lease: LeaseId,
+    /// The revision at which the holder's place was created. It grows from holder to holder.
+    pub fencing_token: Revision,
+    pub ttl: i64,
+    pub revision: Revision,
+}
+
+/// The name of a lock or an election, and of its queue.
+pub struct Name {
+    pub name: String,
+    pub queue: Vec<u8>,
+}
+
+impl Name {
+    /// Reads the name from the path. `kind` is `locks` or `elections`.
+    pub fn of(parts: &Parts, route: Route, kind: &str) -> Result<Self, ApiError> {
+        let name = query::in_path(parts, route)?.into_owned();
+        if name.contains('/') {
+            let hint = "write a-b instead of a/b: a client that waits for a would also wait for a/b";
+            return Err(ApiError::invalid("a name has no slash").with_hint(hint));
+        }
+        match name.len() {
+            1..=MAX_NAME_BYTES => Ok(Self { queue: format!("{kind}/{name}").into_bytes(), name }),
+            bytes => Err(ApiError::invalid(format!(
+                "a name has 1 to {MAX_NAME_BYTES} bytes, and this one {bytes}"
+            ))),
+        }
+    }
+}
+
+/// The lease that a client must name to renew or give up what it holds.
+pub fn lease(params: &Params<'_>) -> Result<LeaseId, ApiError> {
+    params
+        .lease
+        .ok_or_else(|| ApiError::invalid("say which lease holds it: ?lease=ID, as in the reply to POST"))
+}
+
+/// Waits until the client holds the lock or leads the election, and builds the reply.
+pub async fn contend(
+    session: &Session,
+    parts: &Parts,
+    params: &Params<'_>,
+    name: Name,
+    value: Bytes,
+) -> ApiResult {
+    let Name { name, queue } = name;
+    let contender = Contender {
+        session: session.clone(),
+        keyed: idempotency::keyed(session, &parts.headers)?,
+        queue: queue.clone(),
+        value,
+        wait: params.wait.unwrap_or_default(),
+        timeout: reply::timeout(session, params),
+        lease: params.lease.map(|lease| lease.0),
+        ttl_s: leases::ttl_s(params),
+    };
+    let served = contender.contend().await?.ok_or_else(|| ApiError::held(&queue))?;
+    let Served { lease, ttl_s: ttl, fencing_token, revision } = served;
+    Ok(reply::written(
+        session,
+        revision,
+        &HeldReply { name: &name, lease: LeaseId(lease), fencing_token, ttl, revision },
+    ))
+}
+
+/// Finds the place of a lease at the head of the queue, and renews the lease. An error: the lease has ended, or
+/// another client is there.
+pub async fn renew_head(
+    session: &Session,
+    queue: &[u8],
+    lease: LeaseId,
+    timeout: Duration,
+) -> Result<(KeyValue, i64), ApiError> {
+    let head = session.leader_of(queue, timeout).await?.kvs.pop();
+    let own = head.filter(|head| head.lease == lease.0).ok_or_else(|| ApiError::not_held(queue))?;
+    match session.renew_lease(lease.0, timeout).await {
+        Err(Error::Refused(Refusal::LeaseNotFound)) => Err(ApiError::not_held(queue)),
+        renewed => Ok((own, renewed?)),
+    }
+}
+
+/// Deletes the place of a lease. Returns the revision, or an error if the lease has no place.
+pub async fn give_up(
+    session: &Session,
+    parts: &Parts,
+    queue: &[u8],
+    lease: LeaseId,
+    timeout: Duration,
+) -> Result<Revision, ApiError> {
+    let (writer, options) = (idempotency::writer(session, &parts.headers)?, WriteOptions::committed(timeout));
+    let deleted = writer.leave_queue(queue, lease.0, options).await?.applied()?.0;
+    match deleted.deleted {
+        0 => Err(ApiError::not_found().with_hint("this lease does not hold it")),
+        _ => Ok(deleted.revision),
+    }
 }

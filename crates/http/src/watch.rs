@@ -2,7 +2,7 @@
 //!
 //! One event has all changes of one revision, and its id is that revision. So a client that comes back with
 //! the last id that it saw misses nothing and gets nothing twice, also on another node. The events come from
-//! the same watches as those of etcd's clients (`node/watch`), so a client that does not read costs no memory.
+//! the same watches as those of etcd's clients (the node's `watch`), so a client that does not read costs no memory.
 //!
 //! Example: a client has seen revision 7 when its node ends. It asks another node with `Last-Event-ID: 7`, and
 //! gets the changes from revision 8 on. If that node is at revision 5, the stream is silent until it has

@@ -92,8 +92,7 @@ impl LeaderTransfer {
         if asked == Some(me) {
             return Ok(me);
         }
-        if self.election == ElectionPolicy::HighestId {
-            let why = "with ELECTION=highest-id the highest name leads: it would take the leadership back";
+        if let Some(why) = bellwether_raft::election::policy(self.election).forbids_transfer() {
             return Err(Error::Invalid(why.to_owned()));
         }
         let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());

@@ -20,8 +20,7 @@
 //! Example: a lease of 10 s is granted when the clock shows 50 s, so its deadline is 60 s. With a
 //! grace period of 1 s, the leader ends the lease at 61 s.
 //!
-//! The effect of the commands is in `node/storage/mvcc/apply.rs`, the etcd messages are in
-//! `api/etcd/lease.rs`.
+//! The effect of the commands is in the store's `apply`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,24 +1,25 @@
-//! A member of a cluster. The only way into it is [`Node::session`].
+//! A member of a cluster: everything between a parsed request and consensus.
 //!
-//! Each module has one subject:
+//! A protocol gets a [`Session`] from [`Node::session`], which is the only way in. The session checks the caller's
+//! permissions and passes each operation to a service. For example, [`Session::put`] hands a command to `writes`, which
+//! batches it with others, proposes the batch as one log entry, and returns the store's reply once that is applied.
 //!
-//! - [`session`]: the operations that clients can ask for, and their types;
-//! - `reads`, `writes`: the services that carry reads and writes through the cluster;
+//! - [`config`]: the settings, checked once at the start;
+//! - [`session`]: the operations of clients, with authentication, locks and elections;
+//! - `writes`, `reads`: the paths of a write and of a read through the cluster;
 //! - `watch`, `leases`: work that goes on after its request was answered;
-//! - `membership`: founding a cluster, joining one, and changing its members;
+//! - `membership`, `data_dir`: founding a cluster, joining one, changing its members, and the files that record this;
 //! - `peers`: the service that other members call;
 //! - `health`: the reasons for which this node refuses requests;
 //! - `leader_transfer`: the change to another leader, before a stop or on request;
 //! - `maintenance`: disk space, compaction, and comparing states;
-//! - `event_log`: the story of this node in its log;
-//! - `consensus`: openraft and its network; `storage`: everything on disk.
+//! - `event_log`: the lines that tell people what the node does.
 //!
-//! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and
-//! returns only when the node must end. Before a stop, [`Node::drain`] hands over the leadership. A node
-//! depends only on its configuration and its `World`, and has no process-wide state.
-//!
-//! The modules are services: each gets what it uses when `lifecycle` builds it. Only `lifecycle` and [`session`] know the
-//! whole node.
+//! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and returns only
+//! when the node must end. Before a stop, [`Node::drain`] hands over the leadership. `lifecycle` builds the services
+//! and gives each only what it uses. A node depends only on its configuration and its `World`, and has no
+//! process-wide state.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 pub mod config;
 mod data_dir;
@@ -31,6 +32,7 @@ mod lifecycle;
 mod maintenance;
 mod membership;
 mod peers;
+mod planted;
 mod reads;
 mod retry;
 pub mod session;

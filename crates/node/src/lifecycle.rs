@@ -39,7 +39,7 @@ use super::session::{Backups, Logins};
 use super::watch::Ended;
 use super::writes::batch::Clocks;
 use super::writes::formats::Versions;
-use super::writes::{Writer, Writes};
+use super::writes::{WriteQueue, Writes};
 use super::{Node, Shared, event_log, watch};
 use crate::data_dir::forget_log_and_store;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
@@ -252,26 +252,31 @@ impl Node {
             let identity = local.identity.lock();
             identity.begun().is_none() && identity.run.starts == 1
         };
+
         let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
         let runs = Runs::load(world.disk.clone()).map_err(Exit::failed)?;
         let started = self.start_consensus(cluster, me).await;
         let (consensus, refusals) = started.map_err(Exit::failed)?;
+
         let lease = LeaseClock::new(consensus.clone(), store.clone());
         let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
-        let story = WriteLog::default();
+        let write_log = WriteLog::default();
         let founding_format = local.identity.lock().founding_format();
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
-        let writer = Writer {
+        let (queue, gatherer) = WriteQueue::new(config.memory.queue_bytes);
+        let writes = Arc::new(Writes {
+            queue,
             consensus: consensus.clone(),
             clocks: clocks.clone(),
             name: config.name.clone(),
             store: store.clone(),
             tail_bytes: config.memory.tail_bytes as u64,
-            story: story.clone(),
+            write_log: write_log.clone(),
             versions: versions.clone(),
-        };
-        let queue_bytes = config.memory.queue_bytes;
-        let (writes, batcher) = Writes::new(writer, health.clone(), metrics.clone(), queue_bytes);
+            health: health.clone(),
+            metrics: metrics.clone(),
+        });
+
         let (reads, confirmer) =
             ClusterReads::new(consensus.clone(), lease.clone(), self.shared.had_clean_shutdown);
         self.shared.reads.join(reads.clone());
@@ -280,8 +285,9 @@ impl Node {
             Arc::new(LeaderTransfer { consensus: leader, writes: writes.clone(), election });
         let comparer = self.compare_states(consensus.clone(), clocks, tasks);
         tasks.spawn(leader_transfer.clone().give_way(health.clone()));
-        tasks.spawn(batcher);
+        tasks.spawn(gatherer.run(writes.clone()));
         tasks.spawn(confirmer);
+
         let leases = Leases {
             clock: lease.clone(),
             store: store.clone(),
@@ -290,17 +296,19 @@ impl Node {
             consensus: consensus.clone(),
         };
         tasks.spawn(leases.look_after());
+
         tasks.spawn(consensus.clone().keep_connected());
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
         tasks.spawn(election::drive(consensus.clone(), election, metrics.clone()));
         tasks.spawn(event_log::run(consensus.clone()));
-        tasks.spawn(story.tell(consensus.clone()));
+        tasks.spawn(write_log.tell(consensus.clone()));
         // It works for clients.
         let feeding = feed_watchers(self.shared.watching.clone(), consensus.clone(), health.clone());
         tasks.0.spawn_on(feeding, &world.threads.next_serving());
         tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
         tasks.spawn(reads.clone().recover());
+
         let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
         let members = Arc::new(Members {
             local: local.clone(),
@@ -318,6 +326,7 @@ impl Node {
             let pool = consensus.pool().clone();
             tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
         }
+
         let running = Running { consensus, writes, reads, leader_transfer, members, registration, comparer };
         // A node joins a cluster only once.
         Ok(self.shared.running.get_or_init(|| Arc::new(running)))

@@ -1,11 +1,23 @@
-//! Replication and leadership. This module wraps openraft, the *engine*, and no other module uses it.
+//! Replication and leadership. This crate wraps openraft, the *engine*, and no other crate depends on it.
 //!
-//! [`Consensus`] is the handle. It proposes batches, confirms the leadership for reads, shows the state of
-//! the cluster ([`view::View`]), changes the membership, and hands over the leadership. `log_store` and
-//! `state_machine` connect the engine to our storage, `network` carries its messages, and `election` decides
-//! which node asks for votes, and when. `timing` has all deadlines. The engine alone decides votes and commits.
+//! Raft keeps the same log on every member. One member, the leader, appends entries and sends them to the others. An
+//! entry is *committed* once a majority has it on disk, and only then do the members apply it to their stores. Any two
+//! majorities share a member, and a member votes only for a candidate whose log is at least as new as its own. So every
+//! later leader has every committed entry.
 //!
-//! Other modules of `node` batch the writes, set deadlines and decide who may join.
+//! For example, node-1 leads three nodes and appends entry 8. Node-2 acknowledges it, node-3 is cut off, and the client
+//! gets its reply. If node-1 now dies, node-3 cannot win, because node-2 refuses a log that ends at entry 7.
+//!
+//! The engine alone decides votes and commits. [`Consensus`] is the handle on it, and the rest is what it leaves to us:
+//!
+//! - `state_machine` proposes and applies entries, `log_store` stores them, and `purge` deletes old ones;
+//! - [`network`] carries the messages, and [`timing`] derives all deadlines from the measured round trips;
+//! - [`election`] decides which node asks for votes, and when; `detector` notices that a leader's process has ended;
+//! - `read_index` confirms the leadership for linearizable reads;
+//! - [`view`] and [`reported_role`] describe the cluster in our own types.
+//!
+//! `bellwether_node` batches the writes and decides who may join.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod check_quorum;
 mod committed;
@@ -22,6 +34,7 @@ mod log_store;
 mod members;
 pub mod network;
 mod options;
+mod planted;
 mod purge;
 mod read_index;
 pub mod reported_role;
@@ -40,11 +53,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::alias::OneshotReceiverOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::ClientWriteError;
-use openraft::impls::ProgressResponder;
-use openraft::raft::ClientWriteResult;
 use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use prost::Message;
@@ -56,7 +65,7 @@ use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer::Unfit;
 use bellwether_base::types::{LogId, LogIndex, MemberId, MemberName, Role, Term};
-use bellwether_store::{Reply, Store};
+use bellwether_store::Store;
 use bellwether_wal::{Entry, EntryKind, Log};
 
 pub use self::committed::MissingEntries;
@@ -79,10 +88,7 @@ use self::reported_role::{Facts, ReportedRole};
 use self::state_machine::StateMachine;
 use self::tie_break::TieBreak;
 use self::timing::Timing;
-use self::types::{
-    Aim, EncodedBatch, Member, PersistedSlot, Raft, RaftMembership, RaftMetrics, TypeConfig,
-    encode_membership, from_raft_id, from_raft_vote,
-};
+use self::types::{Aim, Member, Raft, RaftMembership, RaftMetrics, encode_membership, from_raft_vote};
 use self::view::{MemberView, Summary, View};
 
 /// The target of the engine's log messages.
@@ -103,22 +109,6 @@ pub enum ProposeError {
     /// The engine has stopped.
     #[error("{0}")]
     Stopped(String),
-}
-
-/// A proposal that the engine has accepted.
-pub struct Proposal(OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>);
-
-impl Proposal {
-    /// Waits until the entry is committed and applied. Returns its id and the result of each command.
-    pub async fn outcome(self) -> Result<(LogId, Vec<Reply>), ProposeError> {
-        match self.0.await {
-            Ok(Ok(response)) => Ok((from_raft_id(response.log_id), response.data)),
-            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
-            // A discarded entry may have been committed by the next leader.
-            Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
-            Err(_) => Err(ProposeError::Unknown("the node stopped before it answered".to_owned())),
-        }
-    }
 }
 
 /// A running engine. Clones share it.
@@ -263,7 +253,7 @@ impl Consensus {
             leader_contact: inner.leader_contact.clone(),
             detector: inner.detector.clone(),
             me: inner.options.me,
-            policy: inner.options.policy,
+            policy: election::policy(inner.options.policy),
             draining: inner.draining.clone(),
             disk_progress: inner.disk_progress.clone(),
             tie_break: inner.tie_break.clone(),
@@ -289,22 +279,6 @@ impl Consensus {
 
     pub fn is_draining(&self) -> bool {
         self.inner.draining.load(Ordering::Relaxed)
-    }
-
-    // ---- writes and reads
-
-    /// Hands a batch to the engine. From now on, its outcome is *unknown* until the engine answers.
-    pub async fn propose(
-        &self,
-        encoded: Bytes,
-        persisted: Option<PersistedSlot>,
-    ) -> Result<Proposal, ProposeError> {
-        let (responder, answer) = ProgressResponder::complete_only();
-        let batch = EncodedBatch { encoded, persisted };
-        match self.inner.raft.client_write_ff(batch, Some(responder)).await {
-            Ok(()) => Ok(Proposal(answer)),
-            Err(fatal) => Err(ProposeError::Stopped(fatal.to_string())),
-        }
     }
 
     // ---- state

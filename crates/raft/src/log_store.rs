@@ -1,4 +1,4 @@
-//! Implements openraft's storage trait with our log. This module only translates. `storage::log` decides
+//! Implements openraft's storage trait with our log. This module only translates. `bellwether_wal` decides
 //! when an entry is durable.
 
 use std::fmt::Debug;
@@ -124,6 +124,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if is_planted(Bug::VoteNotSaved) {
             return Ok(());
         }
+        let last_term = self.log.vote().map_or(0, |last| last.term);
+        debug_assert!(last_term <= vote.leader_id.term, "a vote must not go back from term {last_term}");
+
         let began = Instant::now();
         self.log.save_vote(from_raft_vote(vote)).await?;
         self.vote_ms.store(began.elapsed().as_millis() as u64, Ordering::Relaxed);
@@ -166,6 +169,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if is_planted(Bug::TailNotTruncated) {
             return Ok(());
         }
+        let kept = last.map(from_raft_id).or(self.log.last_purged()).map(|id| id.index);
+        debug_assert!(
+            self.log.committed().map(|id| id.index) <= kept,
+            "committed entries are never truncated"
+        );
         self.log.truncate_after(last.map(from_raft_id)).await
     }
 

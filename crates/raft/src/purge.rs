@@ -68,6 +68,12 @@ impl Consensus {
     }
 
     async fn purge(&self, upto: LogIndex) {
+        // An entry must be in the table on disk, and the engine must know that it is applied: openraft panics if it
+        // purges an entry that it has yet to hand to apply (its issue 2116).
+        let applied = self.inner.raft.metrics().borrow_watched().last_applied.map(|last| last.index);
+        let in_table = self.inner.store.durable().last.map(|last| last.index);
+        let Some(upto) = Some(upto).min(applied).min(in_table) else { return };
+
         if self.inner.log.last_purged().is_none_or(|last| last.index < upto) {
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().purge_log(upto).await;

@@ -18,6 +18,7 @@ use bellwether_base::types::{LogId, MemberId};
 use super::Consensus;
 use super::network::heartbeat::{Confirmation, ask_to_confirm};
 use super::network::pool::Peer;
+use super::planted;
 use super::types::{RaftMembership, RaftVote, from_raft_id, to_raft_id, to_raft_vote};
 
 /// The reason why the leadership could not be confirmed for a read.
@@ -44,7 +45,11 @@ impl Consensus {
     pub async fn confirm_leadership(&self) -> Result<LogId, ConfirmError> {
         let Leadership { vote, membership, committed } = self.leadership().await?;
         let read_index = self.read_index(vote.leader_id.term, committed).await?;
-        if is_planted(Bug::ReadIndexWithoutRound) || is_planted(Bug::StaleLease) && self.has_lease() {
+        debug_assert_eq!(
+            read_index.term, vote.leader_id.term,
+            "only its own term shows a leader what is committed"
+        );
+        if planted::skips_confirmation(self) {
             return Ok(read_index);
         }
         self.confirmed_by_quorum(&vote, &membership, read_index).await?;
@@ -70,11 +75,6 @@ impl Consensus {
             return Ok(None);
         }
         self.read_index(vote.leader_id.term, committed).await.map(Some)
-    }
-
-    /// Whether a lease would confirm this leader. Only a planted bug uses it.
-    fn has_lease(&self) -> bool {
-        self.view().quorum_acked_ago.is_some_and(|ago| ago <= self.timing().lease())
     }
 
     /// This node's leadership at one moment after this call.
@@ -159,11 +159,8 @@ fn asker_is_enough(
     its_vote: &RaftVote,
 ) -> bool {
     let both = BTreeSet::from([vote.leader_id.voted_for, asker.0]);
-    let is_majority = if is_planted(Bug::RemovedMemberCounted) {
-        both.len() * 2 > membership.voter_ids().count()
-    } else {
-        is_quorum(membership, &both)
-    };
+    let is_majority =
+        planted::counts_any_member(membership, &both).unwrap_or_else(|| is_quorum(membership, &both));
     its_vote.leader_id == vote.leader_id && is_majority
 }
 

@@ -43,6 +43,7 @@ pub struct ReportedRole {
 
 impl ReportedRole {
     pub fn of(facts: &Facts) -> Self {
+        debug_assert!(facts.voter || !facts.alone, "a node that decides alone has a vote");
         if facts.engine_leads {
             let acknowledged = facts.quorum_acked_ago.is_some_and(|age| age <= facts.quorum_timeout);
             return match facts.alone || acknowledged {

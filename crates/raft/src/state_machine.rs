@@ -1,4 +1,5 @@
-//! Implements openraft's state-machine trait with our multi-version store.
+//! Both ends of a log entry's life: [`Consensus::propose`] hands it to the engine, and [`StateMachine`] applies it
+//! to the store once a majority has it on disk. The replies of the apply go back to the proposer.
 //!
 //! The table on disk is the snapshot. To build one, this module flushes the log, then writes the applied
 //! changes to the table, and begins a read transaction. Nothing is copied until the snapshot is sent.
@@ -8,6 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prost::Message;
@@ -21,9 +24,32 @@ use bellwether_store::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Sto
 use bellwether_wal::Log;
 
 use super::types::{
-    EncodedBatch, Member, RaftLogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    EncodedBatch, Member, PersistedSlot, RaftLogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
     decode_membership_bytes, encode_membership, from_raft_id, to_raft_id,
 };
+use super::{Consensus, ProposeError};
+
+impl Consensus {
+    /// Hands a batch to the engine, and waits until its entry is committed and applied. Returns the entry's id and
+    /// the reply to each command. `persisted` fires when this node's own disk has the entry.
+    pub async fn propose(
+        &self,
+        encoded: Bytes,
+        persisted: Option<PersistedSlot>,
+    ) -> Result<(LogId, Vec<Reply>), ProposeError> {
+        let (responder, applied) = ProgressResponder::complete_only();
+        let accepted = self.inner.raft.client_write_ff(EncodedBatch { encoded, persisted }, Some(responder));
+        accepted.await.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
+
+        match applied.await {
+            Ok(Ok(response)) => Ok((from_raft_id(response.log_id), response.data)),
+            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
+            // A discarded entry may have been committed by the next leader.
+            Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
+            Err(_) => Err(ProposeError::Unknown("the node stopped before it answered".to_owned())),
+        }
+    }
+}
 
 /// A snapshot for openraft: this node's own, which is not read yet, or one received from a leader.
 pub enum SnapshotData {

@@ -2,7 +2,7 @@
 //!
 //! [`run`] is the process. [`run_in`] does the same in any world, and simulations call it. Both can be called
 //! again, because everything that they start ends with them. The node runs on the calling thread, which is
-//! the core. The listeners and the connections of clients run on the serving threads (`env/threads.rs`).
+//! the core. The listeners and the connections of clients run on the serving threads ([`bellwether_base::env::threads`]).
 //!
 //! The ports open first ([`Ports`]), and then the node reads its data. With a large store that takes minutes,
 //! in which health checks are answered already: a supervisor must not take the node for a dead one.

@@ -101,13 +101,13 @@ impl<'a> Applying<'a> {
             return Ok(Reply::Refused { why });
         }
         match &command.idempotency {
-            Some(idempotency) => self.carry_out_once(idempotency, command),
-            None => self.carry_out_command(command),
+            Some(idempotency) => self.execute_once(idempotency, command),
+            None => self.execute_command(command),
         }
     }
 
-    /// Carries out a command that the caller may give.
-    pub fn carry_out_command(&mut self, command: &Command) -> io::Result<Reply> {
+    /// Executes a command that the caller may give.
+    pub fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
         let making = &mut Making::after(self.revision);
         match &command.op {
@@ -186,6 +186,8 @@ impl<'a> Applying<'a> {
             lease,
             value,
         };
+        debug_assert!(id.revision > self.visible, "readers must not see half an entry");
+        debug_assert!(latest.is_none_or(|latest| latest.id < id), "the versions of a key are in order");
         self.tail.push(id, row);
         self.leases.attach(&put.key, lease);
         self.revision = id.revision;

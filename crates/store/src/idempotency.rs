@@ -215,11 +215,11 @@ impl Applying<'_> {
         Ok(Some(Reply::Replayed(Box::new(first))))
     }
 
-    /// Carries out a command whose key is not known, and remembers the answer.
-    pub fn carry_out_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
+    /// Executes a command whose key is not known, and remembers the answer.
+    pub fn execute_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
         // Every replica stores the whole answer, not only the one that gives it to the client.
         let answering = std::mem::replace(&mut self.answering, true);
-        let reply = self.carry_out_command(command)?;
+        let reply = self.execute_command(command)?;
         self.answering = answering;
         let Some((key, command)) = digests(idempotency) else { return Ok(reply) };
         let mut answer = peer::Reply::from(reply.clone());

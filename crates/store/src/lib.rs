@@ -1,7 +1,7 @@
 //! The multi-version store: the keys and their history, as the entries of the log make them.
 //!
-//! This module owns the keys with all their readable versions, the applied position, the applied
-//! membership, and the file `state.redb` that holds them. The module knows log ids, but not consensus,
+//! This crate owns the keys with all their readable versions, the applied position, the applied
+//! membership, and the file `state.redb` that holds them. The crate knows log ids, but not consensus,
 //! and takes values as bytes. Only an increment reads a value, as a JSON integer.
 //!
 //! Revisions work as in etcd. An empty store is at revision 1, and every command that changes
@@ -45,6 +45,7 @@
 //! Callers decide which entries are committed, who may read when, and when to flush or to compact.
 //! The store accepts every committed entry, whatever its size. So callers must propose no writes while
 //! [`StoreStats::tail_bytes`] is above a limit of theirs: the disk is then too slow.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod alarms;
 mod apply;
@@ -345,7 +346,7 @@ impl Store {
         self.inner.shared.begin_range(query)
     }
 
-    /// Carries out a transaction that only reads, on one state and in steps. The reply is
+    /// Executes a transaction that only reads, on one state and in steps. The reply is
     /// [`Reply::Txn`] or [`Reply::Refused`].
     pub async fn read_txn(&self, txn: &Txn, pace: &impl Pace) -> Result<Reply, ReadError> {
         self.inner.shared.read_txn(txn, pace).await

@@ -166,6 +166,8 @@ impl StoreState {
 
     /// Ends a log entry. Readers see its changes from now on.
     pub fn end_entry(&mut self, at: LogId) {
+        debug_assert!(self.visible <= self.revision, "entry {at} has taken the revision back");
+        debug_assert!(self.compacted <= self.revision, "entry {at} has compacted the future");
         self.applied.last = Some(at);
         self.visible = self.revision;
         self.tail.end_entry(TailEntry {

@@ -163,7 +163,7 @@ impl Applying<'_> {
         })
     }
 
-    /// Carries out a plan for which [`Applying::refusal`] found no reason.
+    /// Executes a plan for which [`Applying::refusal`] found no reason.
     pub fn execute(&mut self, plan: &Plan<'_>, making: &mut Making) -> io::Result<Reply> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
@@ -220,7 +220,7 @@ struct TxnRead<'a, P> {
 }
 
 impl SharedStore {
-    /// Carries out a transaction that only reads, on one state of the store.
+    /// Executes a transaction that only reads, on one state of the store.
     pub async fn read_txn(self: &Arc<Self>, txn: &Txn, pace: &impl Pace) -> Result<Reply, ReadError> {
         let read = {
             let state = self.state.read();

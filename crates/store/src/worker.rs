@@ -199,6 +199,9 @@ impl Flusher {
         let meta = match entries.last() {
             None => state.view.meta.clone(),
             Some(last) => {
+                let index = last.applied.last.map(|at| at.index);
+                assert!(index <= durable, "the table must not be ahead of the durable log");
+                debug_assert!(last.revision >= state.view.meta.revision, "the table only moves forward");
                 let says = if is_planted(Bug::AppliedTwice) { entries.iter().rev().nth(1) } else { None };
                 let applied = &says.unwrap_or(last).applied;
                 let sweep = state.view.meta.sweep();

@@ -128,6 +128,11 @@ impl Contents {
 
     /// Adds an entry. The caller has checked that the entry follows the last one.
     pub fn push(&mut self, id: LogId, slot: Slot) {
+        debug_assert!(self.slots.is_empty() || id.index == self.end(), "entry {id} leaves a gap in the log");
+        debug_assert!(
+            self.slots.back().is_none_or(|last| last.frame <= slot.frame),
+            "frames follow the entries"
+        );
         if self.slots.is_empty() {
             self.first = id.index;
         }
@@ -146,6 +151,7 @@ impl Contents {
             self.floor = last;
         }
         self.committed = self.committed.min(self.last_id());
+        debug_assert!(self.slots.is_empty() || self.end() <= end, "entries after {last:?} remain");
         Ok(())
     }
 

@@ -88,7 +88,10 @@ impl Flusher {
         if self.active.tail + bytes > self.active.bytes {
             self.roll(bytes)?;
         }
+
         let active = &mut self.active;
+        assert!(active.tail + bytes <= active.bytes, "a frame must fit into the zeros of its segment");
+        debug_assert!(active.tail.is_multiple_of(format::FRAME_ALIGN as u64), "frames are aligned");
         let place = FramePlace { segment: active.number, offset: active.tail };
         let crc = format::seal(&mut batch.buffer, active.epoch, active.tail, active.previous_crc);
         let begun = Instant::now();
@@ -98,6 +101,7 @@ impl Flusher {
         } else {
             active.append(&batch.buffer)?;
         }
+
         self.metrics.log_fsync_seconds.observe(begun.elapsed().as_secs_f64());
         self.metrics.log_written_bytes.inc_by(bytes);
         self.metrics.log_appended_entries.inc_by(batch.entries);

@@ -1,6 +1,6 @@
 //! The replicated log on disk.
 //!
-//! This module owns `DATA_DIR/log/`. The log is one sequence of records: entries, the vote, and the
+//! This crate owns `DATA_DIR/log/`. The log is one sequence of records: entries, the vote, and the
 //! marks *purged* and *committed*. Records are stored in the order of the calls that made them. The
 //! vote has no file of its own, because consensus counts earlier appends as flushed once a later
 //! vote is durable. Only a single sequence guarantees that.
@@ -27,7 +27,8 @@
 //! An error of a write or a sync is final. The state of the data on disk is then unknown, so the
 //! log never retries, and every later change fails. Reads still work.
 //!
-//! `consensus` decides what entries mean and when to purge them.
+//! `bellwether_raft` decides what entries mean and when to purge them.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod cache;
 mod contents;

@@ -334,6 +334,8 @@ impl LogState {
             self.recycled = std::mem::take(&mut batch.buffer);
         }
         let Some(place) = place else { return Vec::new() };
+        // Votes and entries are one sequence, so a durable vote proves that everything before it is durable.
+        assert_eq!(batch.frame, Some(self.frames.end()), "frames become durable in their order");
         self.frames.push(place);
         if let Some(segment) = self.segments.get_mut(&place.segment) {
             segment.top = segment.top.max(batch.top);

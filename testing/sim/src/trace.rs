@@ -26,9 +26,9 @@ const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
 const HASH_PRIME: u64 = 0x0100_0000_01b3;
 /// The name of turmoil's span around a host's turn.
 const HOST_SPAN: &str = "node";
-/// The text with which a node logs that it leads (`node/upkeep/narrate`).
+/// The text with which a node logs that it leads (the node's `event_log`).
 const LEADER_WORDS: &str = "Became LEADER for term ";
-/// The beginning of the text with which a node logs that a leader has accepted it (`node/membership/join`).
+/// The beginning of the text with which a node logs that a leader has accepted it (`membership/join`).
 const JOIN_WORDS: &str = "this directory is empty: ";
 
 struct Trace {

@@ -1,6 +1,6 @@
 //! The JSON gateway: etcd's services for clients such as curl, which do not speak gRPC.
 //!
-//! The table of surfaces maps paths to calls. A `POST` to such a path becomes a gRPC call on the same
+//! The table of calls maps paths to calls. A `POST` to such a path becomes a gRPC call on the same
 //! services: [`json`] turns the JSON into the call's message by the names in the descriptors, and [`call`]
 //! sends the message through the services' router. Each message of the answer becomes JSON again. Bytes are
 //! base64, 64-bit numbers are strings, and fields without a value are left out. A stream answers with one

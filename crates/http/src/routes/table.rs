@@ -22,7 +22,7 @@ use crate::openapi::txn_body;
 use crate::rows::Row;
 use crate::{
     App, changes, checks, compact, elections, events, health, history, increment, key, keys, lab, leader,
-    leases, locks, members, openapi, page, queue, snapshot, state_hash, status, txn, usage, watch,
+    leases, locks, members, openapi, page, snapshot, state_hash, status, txn, usage, watch,
 };
 use bellwether_api::RequestBody;
 use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
@@ -175,7 +175,7 @@ routes! { |app, session, parts, body|
 
     AcquireLock: POST "/v1/locks/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
         long(Right::Write, "acquires a lock"),
-        json::<queue::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
+        json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
         Box::pin(locks::acquire(app, session, &parts)).await;
 
     Lock: GET "/v1/locks/{name}" [TIMEOUT],
@@ -185,7 +185,7 @@ routes! { |app, session, parts, body|
 
     RenewLock: PUT "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
         write("renews a lock"),
-        json::<queue::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
+        json::<locks::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
         Box::pin(locks::renew(session, &parts)).await;
 
     ReleaseLock: DELETE "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
@@ -195,7 +195,7 @@ routes! { |app, session, parts, body|
 
     Campaign: POST "/v1/elections/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
         long(Right::Write, "takes part in an election"),
-        json::<queue::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
+        json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
         Box::pin(elections::campaign(app, session, &parts, body)).await;
 
     Election: GET "/v1/elections/{name}" [AFTER, WAIT, TIMEOUT],
@@ -205,7 +205,7 @@ routes! { |app, session, parts, body|
 
     Proclaim: PUT "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
         write("renews the leadership of an election, and changes its value"),
-        json::<queue::HeldReply<'_>>().takes_value(false).may_conflict().example("?lease=77", ""),
+        json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?lease=77", ""),
         Box::pin(elections::proclaim(app, session, &parts, body)).await;
 
     Resign: DELETE "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],

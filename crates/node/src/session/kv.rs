@@ -41,7 +41,33 @@ impl Session {
         condition: Option<Condition>,
         options: WriteOptions,
     ) -> Result<Written<PutDone>> {
-        self.write(Op::Put(put.into()), condition, options).await
+        self.write(Op::Put(put), condition, options).await
+    }
+
+    /// Replicates one command in the name of the caller. Returns an error if apply refuses it.
+    pub(super) async fn write<T: TryFrom<Reply, Error = Error>>(
+        &self,
+        op: Op,
+        condition: Option<Condition>,
+        options: WriteOptions,
+    ) -> Result<Written<T>> {
+        let precondition = condition.map(|is| log::Precondition { is: Some(is) });
+        let command = log::Command { precondition, caller: self.caller().to_log(), ..op.into() };
+        let command = self.with_idempotency_key(command);
+
+        // This check of the permissions only refuses early. Apply makes the one that counts.
+        let writes = self.admit(&command, options.timeout).await?;
+        let Written { reply, replayed, at, leader, acked } = writes.submit(command, options).await?;
+
+        let reply = match reply {
+            None => None,
+            Some(Reply::Refused { why }) => return Err(Error::Refused(why)),
+            Some(Reply::PreconditionFailed { current, .. }) => {
+                return Err(Error::ConditionFailed { current });
+            }
+            Some(reply) => Some(T::try_from(reply)?),
+        };
+        Ok(Written { reply, replayed, at, leader, acked })
     }
 
     /// `condition` is allowed only for a single key.
@@ -61,7 +87,7 @@ impl Session {
         condition: Option<Condition>,
         options: WriteOptions,
     ) -> Result<Written<Incremented>> {
-        self.write(Op::Increment(increment.into()), condition, options).await
+        self.write(Op::Increment(increment), condition, options).await
     }
 
     pub async fn txn(&self, txn: Txn, options: WriteOptions) -> Result<Written<TxnDone>> {

@@ -1,4 +1,4 @@
-//! Clients' requests for leases. `node/leases` decides when a lease ends.
+//! Clients' requests for leases. [`crate::leases`] decides when a lease ends.
 
 use std::time::Duration;
 

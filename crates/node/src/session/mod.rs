@@ -38,20 +38,16 @@ mod watches;
 use std::sync::Arc;
 
 use crate::config::Config;
-use bellwether_base::error::{Error, Result};
+use bellwether_base::error::Result;
 use bellwether_base::metrics::Metrics;
-use bellwether_base::proto::log::{self, command};
 use bellwether_base::types::Revision;
-use bellwether_store::Reply;
-
-use self::ops::Condition;
 
 pub use self::auth::{Caller, Session};
 pub use self::backups::{BackupParts, Backups, Rest};
 pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;
-pub use self::locks::{LeaderSeen, LinedUp, Place};
+pub use self::locks::{Contender, LeaderSeen, LinedUp, Place, Served};
 pub use self::login::{Credentials, Logins};
 pub use self::status::{Leadership, Status};
 pub use self::watches::{WatchEvent, Watches};
@@ -83,28 +79,6 @@ impl Session {
     /// Returns when [`Session::is_leaderless`] becomes true.
     pub async fn leaderless(&self) {
         self.node().leaderless.begins().await;
-    }
-
-    /// Replicates one command. Returns an error if apply refuses it.
-    async fn write<T: TryFrom<Reply, Error = Error>>(
-        &self,
-        op: command::Op,
-        condition: Option<Condition>,
-        options: WriteOptions,
-    ) -> Result<Written<T>> {
-        let precondition = condition.map(log::Precondition::from);
-        let caller = self.caller().to_log();
-        let command = self.with_idempotency_key(log::Command { precondition, caller, ..op.into() });
-        let done = self.admit(&command, options.timeout).await?.submit(command, options).await?;
-        let reply = match done.reply {
-            None => None,
-            Some(Reply::Refused { why }) => return Err(Error::Refused(why)),
-            Some(Reply::PreconditionFailed { current, .. }) => {
-                return Err(Error::ConditionFailed { current });
-            }
-            Some(reply) => Some(T::try_from(reply)?),
-        };
-        Ok(Written { reply, replayed: done.replayed, at: done.at, leader: done.leader, acked: done.acked })
     }
 
     /// Returns when this node's store may be read.

@@ -1,13 +1,14 @@
 //! The operations of a session and their replies: the types between the protocols and the node.
-//! `proto/log.proto` defines how commands are written to the log; the conversions to those messages
-//! are here.
+//!
+//! An operation is the message of `proto/log.proto` wherever that is convenient. [`Delete`] and [`Txn`] have types of
+//! their own, because the log writes a [`KeyRange`] as two fields with special values.
 
 use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
 use bellwether_base::error::Error;
-use bellwether_base::proto::log::{self, compare, precondition, txn_op};
+use bellwether_base::proto::log::{self, txn_op};
 use bellwether_base::types::Revision;
 use bellwether_store::Reply;
 
@@ -17,32 +18,11 @@ pub use bellwether_store::{
     Sort, SortBy, StoreStats,
 };
 
-#[derive(Clone, Debug, Default)]
-pub struct Put {
-    pub key: Bytes,
-    pub value: Bytes,
-    /// 0: no lease. Any other lease must exist.
-    pub lease: i64,
-    /// Return the key's previous value in the reply.
-    pub prev_kv: bool,
-    /// Keep the key's present value, or its present lease. The key must exist.
-    pub ignore_value: bool,
-    pub ignore_lease: bool,
-}
-
 #[derive(Clone, Debug)]
 pub struct Delete {
     pub range: KeyRange,
     /// Return the deleted values in the reply.
     pub prev_kv: bool,
-}
-
-/// Adds `by` to the integer that the key holds as JSON text. A missing key counts as 0. The key keeps its
-/// lease.
-#[derive(Clone, Debug)]
-pub struct Increment {
-    pub key: Bytes,
-    pub by: i64,
 }
 
 /// Selects versions of one key, newest first.
@@ -80,29 +60,12 @@ pub struct Compare {
     pub with: With,
 }
 
+pub use bellwether_base::proto::log::compare::With;
 pub use bellwether_base::proto::log::permission::Kind as PermissionKind;
-pub use bellwether_base::proto::log::{AlarmKind, Comparison, Permission, Unauthorized};
+pub use bellwether_base::proto::log::precondition::Is as Condition;
+pub use bellwether_base::proto::log::{AlarmKind, Comparison, Increment, Permission, Put, Unauthorized};
 pub use bellwether_base::proto::peer::change_members_request::Change as MemberChange;
 pub use bellwether_base::proto::peer::{MemberAddress, NewMember, Unfit};
-
-/// The compared property and the value to compare it with. A missing key has 0 for each number. It
-/// has no value, so every comparison of its value fails.
-#[derive(Clone, Debug, PartialEq)]
-pub enum With {
-    Version(i64),
-    CreateRevision(i64),
-    ModRevision(i64),
-    Value(Bytes),
-    Lease(i64),
-}
-
-/// A condition for a write of one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// The key exists and was last modified at this revision.
-    ModRevision(Revision),
-    Exists(bool),
-}
 
 /// A change of users, roles, permissions, or of authentication itself.
 #[derive(Clone)]
@@ -276,23 +239,10 @@ impl TryFrom<Reply> for TxnReply {
     }
 }
 
-impl From<Put> for log::Put {
-    fn from(put: Put) -> Self {
-        let Put { key, value, lease, prev_kv, ignore_value, ignore_lease } = put;
-        Self { key, value, lease, prev_kv, ignore_value, ignore_lease }
-    }
-}
-
 impl From<Delete> for log::Delete {
     fn from(Delete { range, prev_kv }: Delete) -> Self {
         let (key, range_end) = range.into_request();
         Self { key, range_end, prev_kv }
-    }
-}
-
-impl From<Increment> for log::Increment {
-    fn from(Increment { key, by }: Increment) -> Self {
-        Self { key, by }
     }
 }
 
@@ -311,7 +261,7 @@ impl From<TxnOp> for log::TxnOp {
     fn from(operation: TxnOp) -> Self {
         let op = match operation {
             TxnOp::Range(query) => txn_op::Op::Range(query.into()),
-            TxnOp::Put(put) => txn_op::Op::Put(put.into()),
+            TxnOp::Put(put) => txn_op::Op::Put(put),
             TxnOp::Delete(delete) => txn_op::Op::Delete(delete.into()),
             TxnOp::Txn(txn) => txn_op::Op::Txn(txn.into()),
         };
@@ -322,23 +272,6 @@ impl From<TxnOp> for log::TxnOp {
 impl From<Compare> for log::Compare {
     fn from(Compare { range, comparison, with }: Compare) -> Self {
         let (key, range_end) = range.into_request();
-        let with = match with {
-            With::Version(number) => compare::With::Version(number),
-            With::CreateRevision(number) => compare::With::CreateRevision(number),
-            With::ModRevision(number) => compare::With::ModRevision(number),
-            With::Value(value) => compare::With::Value(value),
-            With::Lease(number) => compare::With::Lease(number),
-        };
         Self { key, range_end, comparison: comparison.into(), with: Some(with) }
-    }
-}
-
-impl From<Condition> for log::Precondition {
-    fn from(condition: Condition) -> Self {
-        let is = match condition {
-            Condition::ModRevision(revision) => precondition::Is::ModRevision(revision),
-            Condition::Exists(exists) => precondition::Is::Exists(exists),
-        };
-        Self { is: Some(is) }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::{Serialize, Serializer};
+
 use crate::health::no_leader;
 use crate::membership::changes::MemberStatus;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
@@ -27,30 +30,58 @@ pub struct Leadership {
     pub recovered: bool,
 }
 
-#[derive(Clone, Debug)]
+/// What a node knows about itself and its cluster. `GET /status` shows a new field as soon as [`Session::status`]
+/// gives it a value. It shows the skipped ones in a form or at a place of their own, or not at all.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[cfg_attr(feature = "testing", derive(Default))]
+#[serde(rename_all = "camelCase")]
 pub struct Status {
+    #[serde(skip)]
     pub name: MemberName,
+    #[serde(skip)]
     pub role: Role,
+    #[serde(skip)]
     pub term: Term,
-    /// The leader, as far as this node knows, and its URL if it is known.
+    /// The leader, as far as this node knows.
+    #[serde(skip)]
     pub leader: Option<MemberName>,
     pub leader_url: Option<String>,
+    #[serde(rename = "clusterId", serialize_with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub cluster: Option<ClusterId>,
+    #[serde(rename = "memberId", serialize_with = "as_text")]
+    #[schemars(with = "Option<String>")]
     pub member: Option<MemberId>,
-    pub members: Vec<MemberStatus>,
-    pub last_log: Option<LogIndex>,
-    pub committed: Option<LogIndex>,
-    pub applied: Option<LogIndex>,
-    pub revision: Revision,
-    /// Why this node is not ready to serve; `None` when it is.
+    /// Why this node is not ready to serve, unless it is.
     pub not_ready: Option<String>,
-    /// A fault of the settings or of the network that does not keep this node from serving.
-    pub warning: Option<String>,
-    /// The silence after which this node gives up its leader, at the measured round trip.
-    pub election_timeout: Duration,
     pub draining: bool,
+    pub revision: Revision,
+    #[serde(rename = "lastLogIndex")]
+    pub last_log: Option<LogIndex>,
+    #[serde(rename = "commitIndex")]
+    pub committed: Option<LogIndex>,
+    #[serde(rename = "appliedIndex")]
+    pub applied: Option<LogIndex>,
+    /// The silence after which this node gives up its leader. Unless it is set, it includes the round trip.
+    #[serde(rename = "electionTimeoutMs", serialize_with = "as_milliseconds")]
+    #[schemars(with = "u64")]
+    pub election_timeout: Duration,
+    #[serde(skip)]
+    pub members: Vec<MemberStatus>,
+    /// A fault of the settings or of the network that does not keep this node from serving.
+    #[serde(skip)]
+    pub warning: Option<String>,
     /// This node's state is known to differ from the others'.
+    #[serde(skip)]
     pub in_alarm: bool,
+}
+
+fn as_text<S: Serializer>(id: &Option<impl ToString>, to: S) -> Result<S::Ok, S::Error> {
+    id.as_ref().map(ToString::to_string).serialize(to)
+}
+
+fn as_milliseconds<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_u64(time.as_millis() as u64)
 }
 
 impl Session {
@@ -64,47 +95,38 @@ impl Session {
     }
 
     pub fn status(&self) -> Status {
-        let node = self.node();
+        let (node, running) = (self.node(), self.running());
         let health = &node.health;
-        let founding = Status {
-            name: node.config.name.clone(),
-            role: Role::Follower,
-            term: 0,
-            leader: None,
-            leader_url: None,
-            cluster: None,
-            member: None,
-            members: Vec::new(),
-            last_log: None,
-            committed: None,
-            applied: None,
-            revision: node.store.revision(),
-            not_ready: Some(health.failure().unwrap_or_else(|| health.waits_for())),
-            warning: None,
-            election_timeout: node.config.election_timeout,
-            draining: health.is_draining(),
-            in_alarm: health.is_in_alarm(),
-        };
-        let Some(running) = self.running() else { return founding };
-        let view = running.consensus.view();
-        let leader = view.leader.and_then(|id| view.member(id));
-        let timing = running.consensus.timing();
-        let loses_packets = running.consensus.fitness() == Fitness::LosesLargePackets;
+        // Both are missing until the node has a cluster.
+        let consensus = running.map(|running| &running.consensus);
+        let view = consensus.map(Consensus::view);
+        let view = view.as_ref();
+        let leader = view.and_then(|view| view.member(view.leader?));
+
         Status {
-            role: view.role,
-            term: view.term,
+            name: node.config.name.clone(),
+            role: view.map_or(Role::Follower, |view| view.role),
+            term: view.map_or(0, |view| view.term),
             leader: leader.map(|leader| leader.name.clone()),
             leader_url: leader.and_then(MemberView::client_url),
-            cluster: Some(running.consensus.options().cluster),
-            member: Some(running.consensus.me()),
-            members: running.members.list(&view),
-            last_log: view.last_log,
-            committed: view.committed,
-            applied: view.applied,
-            not_ready: self.why_not_ready(&running.consensus, &view),
-            warning: timing.advice().or_else(|| loses_packets.then(|| LARGE_PACKETS_LOST.to_owned())),
-            election_timeout: timing.lease(),
-            ..founding
+            cluster: consensus.map(|consensus| consensus.options().cluster),
+            member: consensus.map(Consensus::me),
+            not_ready: match consensus.zip(view) {
+                Some((consensus, view)) => self.why_not_ready(consensus, view),
+                None => Some(health.failure().unwrap_or_else(|| health.waits_for())),
+            },
+            draining: health.is_draining(),
+            revision: node.store.revision(),
+            last_log: view.and_then(|view| view.last_log),
+            committed: view.and_then(|view| view.committed),
+            applied: view.and_then(|view| view.applied),
+            election_timeout: consensus.map_or(node.config.election_timeout, |it| it.timing().lease()),
+            members: running.zip(view).map(|(running, view)| running.members.list(view)).unwrap_or_default(),
+            warning: consensus.and_then(|consensus| {
+                let loses_packets = consensus.fitness() == Fitness::LosesLargePackets;
+                consensus.timing().advice().or_else(|| loses_packets.then(|| LARGE_PACKETS_LOST.to_owned()))
+            }),
+            in_alarm: health.is_in_alarm(),
         }
     }
 

@@ -25,7 +25,7 @@
 //! has read everything; then all watchers continue from the store. If a watch needs changes that
 //! the store no longer has, the watch is cancelled.
 //!
-//! The etcd messages are in `api/etcd/watch.rs`. The session checks permissions (`session/watches.rs`).
+//! The session checks permissions (`session/watches.rs`).
 
 mod event;
 mod feed;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::health::not_leader;
-use bellwether_base::env::planted::{Bug, is_planted};
+use crate::planted;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::peer::{self as pb, forward_reply};
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName};
@@ -37,12 +37,10 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
     let (timeout, next_term) = (request.options.timeout, consensus.next_term());
     let peer = consensus.peer(leader).ok_or_else(not_applied)?;
     let question = Question::Forward(encode_request(request));
-    if is_planted(Bug::ForwardedTwice) {
-        let first = tokio::time::timeout(timeout / 4, ask(&peer, question.clone())).await;
-        if let Ok(Ok(reply)) = first {
-            return receive(consensus, leader, reply).await;
-        }
+    if let Some(Ok(reply)) = planted::impatient_attempt(timeout, || ask(&peer, question.clone())).await {
+        return receive(consensus, leader, reply).await;
     }
+
     let deadline = Instant::now() + timeout;
     let superseded = async {
         next_term.await;
@@ -121,7 +119,7 @@ impl Writes {
     /// never forwarded again: two nodes that each take the other for the leader would send them back
     /// and forth.
     pub async fn submit_forwarded(&self, request: pb::ForwardRequest) -> pb::ForwardReply {
-        let newest = self.writer.versions.own.format;
+        let newest = self.versions.own.format;
         if request.format > newest {
             let why = format!(
                 "the leader reads requests up to format {newest}, and this one has {}: upgrade the leader",

@@ -1,93 +1,88 @@
-//! The way of a write through the cluster.
+//! The path of a write, from its admission to its reply. The functions are in the order of that path.
 //!
-//! 1. [`Writes::submit`] refuses a write that cannot succeed. Other writes go into the queue, and
-//!    wait for their answer.
-//! 2. `queue` gathers the writes that wait into a batch.
-//! 3. `writer` proposes the batch as one log entry (`batch`) if this node is the leader. Otherwise
-//!    `forward` sends the batch to the leader.
+//! 1. [`Writes::submit`] refuses a write that cannot succeed, puts any other into the `queue`, and waits.
+//! 2. The queue gathers the waiting writes into a batch, and calls [`Writes::write_batch`].
+//! 3. On the leader, [`Writes::propose`] makes the batch one log entry and waits until that is committed and
+//!    applied. A follower sends the batch to the leader instead (`forward`), where it enters at step 1.
+//! 4. [`send_replies`] gives each write its own part of the result.
 //!
-//! `formats` keeps entries out of the log that some member could not read.
+//! Before step 3 a refusal means that nothing has changed. From then on, a missing reply means that the outcome is
+//! *unknown*, and the write is never repeated. `formats` keeps entries out of the log that a member could not read.
 
 pub mod batch;
 pub mod formats;
 mod forward;
 mod queue;
 mod request;
-mod writer;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, join_all, select};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use crate::event_log::writes::WriteLog;
 use crate::health::{Health, not_leader};
+use crate::planted;
 use crate::retry::retry_until_leader;
-use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::threads::Answers;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::{Metrics, Pending};
-use bellwether_base::proto::log::precondition::Is;
 use bellwether_base::proto::log::{Caller, Command, caller, command};
-use bellwether_base::types::{Ack, LogId, MemberName, Role};
-use bellwether_store::Reply;
+use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
+use bellwether_raft::types::PersistedSlot;
+use bellwether_raft::{Consensus, ProposeError};
+use bellwether_store::{Reply, Store};
 
-use self::formats::LogFormats;
-use self::queue::WriteQueue;
+use self::batch::{Clocks, encode};
+use self::formats::{LogFormats, Versions};
+use self::queue::{Queued, RETRY_AFTER, Waiter, by_kind, split};
 use self::request::{WriteRequest, WritesDone};
 
+pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
-pub use self::writer::Writer;
+
+/// How long a leader lets writes wait for its disk. This is less than the default timeout of a
+/// request, so clients get the real reason.
+const MAX_DISK_WAIT: Duration = Duration::from_secs(4);
+/// Pause between two checks. The disk writes some megabytes in this time.
+const DISK_POLL: Duration = Duration::from_millis(5);
 
 /// The service that replicates commands.
 pub struct Writes {
-    queue: WriteQueue,
-    writer: Writer,
-    health: Arc<Health>,
-    metrics: Arc<Metrics>,
+    pub queue: WriteQueue,
+    pub consensus: Consensus,
+    pub clocks: Clocks,
+    /// The name of this node.
+    pub name: MemberName,
+    pub store: Store,
+    /// Above this size of the store's tail, the disk is too slow, and writes wait.
+    pub tail_bytes: u64,
+    pub write_log: WriteLog,
+    pub versions: Arc<Versions>,
+    pub health: Arc<Health>,
+    pub metrics: Arc<Metrics>,
 }
 
 impl Writes {
-    /// Also returns the task that writes the queue's batches. The writes in the queue may hold
-    /// `queue_bytes`.
-    pub fn new(
-        writer: Writer,
-        health: Arc<Health>,
-        metrics: Arc<Metrics>,
-        queue_bytes: usize,
-    ) -> (Arc<Self>, impl Future<Output = ()> + Send + 'static) {
-        let (queue, batches) = WriteQueue::new(writer.clone(), queue_bytes);
-        (Arc::new(Self { queue, writer, health, metrics }), batches)
-    }
+    /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node has applied the
+    /// command by then.
+    pub async fn submit(&self, mut command: Command, options: WriteOptions) -> Result<Written<Reply>> {
+        planted::check_only_on_arrival(&mut command, self);
+        let request = WriteRequest { commands: vec![command], options };
 
-    /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node
-    /// has applied the command by then.
-    pub async fn submit(&self, command: Command, options: WriteOptions) -> Result<Written<Reply>> {
-        let commands = vec![command];
-        if !options.awaits_leader {
-            return self.submit_once(WriteRequest { commands, options }).await;
-        }
-        let request = |timeout| WriteRequest {
-            commands: commands.clone(),
-            options: WriteOptions { timeout, ..options },
-        };
-        retry_until_leader(options.timeout, |timeout| self.submit_once(request(timeout))).await
-    }
-
-    /// The request has one command.
-    async fn submit_once(&self, mut request: WriteRequest) -> Result<Written<Reply>> {
-        for command in &mut request.commands {
-            if is_planted(Bug::ConditionJudgedEarly) && self.holds_now(command) {
-                command.precondition = None;
-            }
-            if is_planted(Bug::RightsJudgedEarly) && self.writer.store.authorize(command).is_ok() {
-                command.caller = Some(self.own_caller());
-            }
-        }
         // Checked before this write joins a batch, because the other writes of the batch may fit.
         if request.grows() && !self.health.quota_allows(request.bytes()) {
             return Err(Error::DiskFull);
         }
-        let WritesDone { at, mut replies, leader, acked } = self.replicate(request).await?;
+
+        let WritesDone { at, mut replies, leader, acked } = match options.awaits_leader {
+            false => self.replicate(request).await?,
+            true => retry_until_leader(options.timeout, |left| self.replicate(request.within(left))).await?,
+        };
+        debug_assert!(replies.len() <= 1, "one command got {} replies", replies.len());
         let (reply, replayed) = match replies.pop() {
             Some(Reply::Replayed(first)) => (Some(*first), true),
             reply => (reply, false),
@@ -95,66 +90,42 @@ impl Writes {
         Ok(Written { reply, replayed, at, leader, acked })
     }
 
-    /// Replicates a command of this node itself. Refused if another member is the leader.
-    pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<()> {
-        let command = Command { caller: Some(self.own_caller()), ..op.into() };
-        let options = WriteOptions::as_leader(Ack::Quorum, timeout);
-        self.replicate(WriteRequest { commands: vec![command], options }).await.map(drop)
-    }
-
-    pub fn formats(&self) -> LogFormats {
-        self.writer.versions.formats(&self.writer.store, &self.writer.consensus)
-    }
-
-    /// Returns when every batch is answered. No other batch starts until the result is dropped.
-    /// Then the next batch goes to the node that leads by that time.
-    pub async fn pause(&self) -> Result<OwnedSemaphorePermit> {
-        self.queue.pause().await
-    }
-
-    /// The number of writes that are not answered yet.
-    pub fn unanswered(&self) -> usize {
-        self.queue.unanswered()
-    }
-
-    /// This member, as the caller of its own commands.
-    fn own_caller(&self) -> Caller {
-        Caller { who: Some(caller::Who::Member(self.writer.consensus.me().0)), auth_revision: 0 }
-    }
-
+    /// Queues the commands of a client, of this node or of a follower, and waits for their replies.
     async fn replicate(&self, request: WriteRequest) -> Result<WritesDone> {
         let _pending = Pending::new(&self.metrics.counts.proposals_pending);
-        let done = self.wait_for_answer(request).await;
-        if done.is_err() {
+        let count_failure = |error| {
             self.metrics.counts.proposals_failed.inc();
-        }
-        done
-    }
-
-    async fn wait_for_answer(&self, request: WriteRequest) -> Result<WritesDone> {
-        self.health.require_sound()?;
-        self.check_writable(&request)?;
+            error
+        };
         let WriteOptions { ack, timeout, .. } = request.options;
         let deadline = Instant::now() + timeout;
-        let answered = self.queue.submit(request)?;
-        let Ok(answered) = tokio::time::timeout_at(deadline, answered).await else {
-            return Err(Error::Unknown { why: format!("no answer within {timeout:?}") });
+
+        self.check_writable(&request).map_err(count_failure)?;
+        let reply = self.queue.submit(request).map_err(count_failure)?;
+
+        // The write may be in the log by now, so silence is no failure.
+        let done = match timeout_at(deadline, reply).await {
+            Ok(Ok(done)) => done,
+            Ok(Err(_)) => Err(Error::Unknown { why: "the node stopped before it answered".to_owned() }),
+            Err(_) => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),
         };
-        let stopped = |_| Error::Unknown { why: "the node stopped before it answered".to_owned() };
-        let mut done = answered.map_err(stopped)??;
+        let mut done = done.map_err(count_failure)?;
+
         // If another member leads, that member has already waited for all voters.
-        if ack == Ack::All && done.leader == self.writer.name {
-            done.acked = self.on_every_voter(done.at, deadline).await?;
+        if ack == Ack::All && done.leader == self.name {
+            done.acked = self.on_every_voter(done.at, deadline).await.map_err(count_failure)?;
         }
         Ok(done)
     }
 
     /// Refuses writes that cannot succeed. They have changed nothing.
     fn check_writable(&self, request: &WriteRequest) -> Result<()> {
-        let Writer { consensus, store, versions, .. } = &self.writer;
+        let Self { consensus, store, versions, .. } = self;
+        self.health.require_sound()?;
         if self.health.is_draining() {
             return Err(Error::Stopping);
         }
+
         let (reported, fresh) = consensus.reported_role();
         if reported.role != Role::Leader && !fresh {
             return match reported.leader {
@@ -169,6 +140,7 @@ impl Writes {
         if self.health.has_no_space() && request.grows() {
             return Err(Error::DiskFull);
         }
+
         // Apply cannot refuse a write that was answered early, so its checks are made here.
         if request.may_be_answered_early() {
             let alarms = store.applied().alarms;
@@ -180,22 +152,112 @@ impl Writes {
         Ok(())
     }
 
-    /// Whether a put's condition holds already now, before the proposal. Only a planted bug uses
-    /// this.
-    fn holds_now(&self, command: &Command) -> bool {
-        let Some(command::Op::Put(put)) = &command.op else { return false };
-        let current = self.writer.store.get(&put.key, None).ok().flatten().map(|found| found.mod_revision);
-        match command.precondition.and_then(|condition| condition.is) {
-            Some(Is::ModRevision(revision)) => current == Some(revision),
-            Some(Is::Exists(exists)) => current.is_some() == exists,
-            None => false,
+    /// Waits until the disk has caught up with the committed writes. The store takes every
+    /// committed write, whatever its size, so a leader must stop proposing when the disk falls
+    /// behind. Returns false if the wait took too long.
+    async fn wait_for_disk(&self) -> bool {
+        let began = Instant::now();
+        while self.store.tail_bytes() > self.tail_bytes
+            && self.consensus.reported_role().0.role == Role::Leader
+        {
+            if began.elapsed() > MAX_DISK_WAIT {
+                return false;
+            }
+            tokio::time::sleep(DISK_POLL).await;
+        }
+        true
+    }
+
+    /// Sends a batch on its way, which depends on who leads now. `has_room` is the result of
+    /// [`Writes::wait_for_disk`].
+    async fn write_batch(&self, batch: Vec<Queued>, has_room: bool) {
+        let refuse = |batch, error| send_replies(split(batch).1, Err(error));
+        if !has_room {
+            let why = "the disk does not keep up with the writes".to_owned();
+            return refuse(batch, Error::Overloaded { why, retry_after: RETRY_AFTER });
+        }
+
+        let (reported, fresh) = self.consensus.reported_role();
+        match reported.leader {
+            Some(leader) if leader != self.consensus.me() => {
+                let (batch, refused): (_, Vec<_>) =
+                    batch.into_iter().partition(|queued| queued.request.options.forward);
+                if !refused.is_empty() {
+                    refuse(refused, not_leader(&self.consensus));
+                }
+                join_all(by_kind(batch).map(|part| self.forward(leader, part))).await;
+            }
+            _ if reported.role == Role::Leader || fresh => self.propose(batch).await,
+            _ => refuse(batch, not_leader(&self.consensus)),
+        }
+    }
+
+    /// Forwards a batch to the leader. All its writes are of the same kind.
+    async fn forward(&self, leader: MemberId, batch: Vec<Queued>) {
+        let ack = batch.first().map_or(Ack::Quorum, |first| first.request.options.ack);
+        let timeout = batch.iter().map(|queued| queued.request.options.timeout).max().unwrap_or_default();
+        let (commands, waiters) = split(batch);
+        let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout) };
+        send_replies(waiters, forward::send(&self.consensus, leader, request).await);
+    }
+
+    /// Appends the batch to the log as one entry, and replies when that is committed and applied.
+    async fn propose(&self, batch: Vec<Queued>) {
+        let (commands, mut waiters) = split(batch);
+        let (count, texts) = (commands.len(), self.write_log.texts(&commands));
+        let least_format = self.versions.least_format(&self.store, &self.consensus);
+        let entry = encode(commands, least_format, self.clocks.now());
+        let (slot, persisted) =
+            waiters.iter().any(|waiter| waiter.replies_early).then(PersistedSlot::new).unzip();
+
+        let mut applied = pin!(self.consensus.propose(entry, slot));
+        let outcome = match persisted {
+            None => applied.await,
+            // With `ack=leader`, a client waits only until this node's own disk has the entry.
+            Some(persisted) => match select(&mut applied, persisted).await {
+                Either::Left((outcome, _)) => outcome,
+                Either::Right((persisted, _)) => {
+                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at));
+                    applied.await
+                }
+            },
+        };
+
+        let done = match outcome {
+            Ok((at, replies)) => {
+                debug_assert_eq!(replies.len(), count, "each command of entry {at} has one reply");
+                if let Some(texts) = texts {
+                    self.write_log.note(texts, at, &replies);
+                }
+                Ok(WritesDone {
+                    at,
+                    replies,
+                    leader: self.name.clone(),
+                    acked: self.consensus.holders(at.index),
+                })
+            }
+            // Only a change of the membership can be refused.
+            Err(ProposeError::NotLeader | ProposeError::Refused(..)) => Err(not_leader(&self.consensus)),
+            Err(ProposeError::Unknown(why) | ProposeError::Stopped(why)) => Err(Error::Unknown { why }),
+        };
+        send_replies(waiters, done);
+    }
+
+    /// Answers the waiters that only need their writes in this node's own log.
+    fn reply_early(&self, waiters: &mut [Waiter], at: LogId) {
+        let leader = self.name.clone();
+        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader };
+        for waiter in waiters.iter_mut().filter(|waiter| waiter.replies_early) {
+            if let Some(asker) = waiter.asker.take() {
+                asker.answer(Ok(done.clone()));
+            }
         }
     }
 
     /// Waits until every voter has the entry on disk. Returns the members that have it.
     async fn on_every_voter(&self, at: LogId, deadline: Instant) -> Result<Arc<[MemberName]>> {
-        let consensus = &self.writer.consensus;
-        let everywhere = tokio::time::timeout_at(deadline, consensus.on_every_voter(at.index)).await;
+        let consensus = &self.consensus;
+        let everywhere = timeout_at(deadline, consensus.on_every_voter(at.index)).await;
         let acked = consensus.holders(at.index);
         if everywhere.is_ok() {
             return Ok(acked);
@@ -208,5 +270,57 @@ impl Writes {
             missing.join(", ")
         );
         Err(Error::Unknown { why })
+    }
+}
+
+/// Sends all waiters their parts of the replies.
+fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
+    let mut answers = Answers::default();
+    match done {
+        Ok(done) => {
+            let mut replies = done.replies.into_iter();
+            for waiter in waiters {
+                let replies = replies.by_ref().take(waiter.commands).collect();
+                let (leader, acked) = (done.leader.clone(), done.acked.clone());
+                if let Some(asker) = waiter.asker {
+                    answers.add(asker, Ok(WritesDone { at: done.at, replies, leader, acked }));
+                }
+            }
+        }
+        Err(error) => {
+            let askers = waiters.into_iter().filter_map(|waiter| waiter.asker);
+            askers.for_each(|asker| answers.add(asker, Err(error.clone())));
+        }
+    }
+    answers.send();
+}
+
+/// What the node's other services need.
+impl Writes {
+    /// Replicates a command of this node itself. Refused if another member is the leader.
+    pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<()> {
+        let command = Command { caller: Some(self.own_caller()), ..op.into() };
+        let options = WriteOptions::as_leader(Ack::Quorum, timeout);
+        self.replicate(WriteRequest { commands: vec![command], options }).await.map(drop)
+    }
+
+    pub fn formats(&self) -> LogFormats {
+        self.versions.formats(&self.store, &self.consensus)
+    }
+
+    /// Returns when every batch is answered. No other batch starts until the result is dropped.
+    /// Then the next batch goes to the node that leads by that time.
+    pub async fn pause(&self) -> Result<OwnedSemaphorePermit> {
+        self.queue.pause().await
+    }
+
+    /// The number of writes that are not answered yet.
+    pub fn unanswered(&self) -> usize {
+        self.queue.unanswered()
+    }
+
+    /// This member, as the caller of its own commands.
+    pub fn own_caller(&self) -> Caller {
+        Caller { who: Some(caller::Who::Member(self.consensus.me().0)), auth_revision: 0 }
     }
 }

@@ -21,9 +21,10 @@ use tokio::time::Instant;
 use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::Command;
 
-use super::request::{WriteRequest, WritesDone};
-use super::writer::Writer;
+use super::Writes;
+use super::request::{WriteKind, WriteRequest, WritesDone};
 
 /// The largest batch: its commands, and its bytes of keys and values. The limits keep a follower's
 /// fsync and a heartbeat from waiting long behind one batch.
@@ -60,7 +61,7 @@ struct Load {
 }
 
 /// A share of the queue's limits, which is given back when dropped.
-pub struct Admission {
+struct Admission {
     load: Arc<Load>,
     writes: usize,
     bytes: usize,
@@ -87,8 +88,45 @@ impl Drop for Admission {
 /// An entry of the queue.
 pub struct Queued {
     pub request: WriteRequest,
-    pub asker: AnswerSender<Result<WritesDone>>,
-    pub admission: Admission,
+    asker: AnswerSender<Result<WritesDone>>,
+    admission: Admission,
+}
+
+/// A client or member that waits for its part of a batch.
+pub struct Waiter {
+    /// `None`: already answered.
+    pub asker: Option<AnswerSender<Result<WritesDone>>>,
+    /// How many of the batch's commands belong to this waiter.
+    pub commands: usize,
+    pub replies_early: bool,
+    _admission: Admission,
+}
+
+/// Splits a batch into its commands and the waiters for them, in the same order.
+pub fn split(batch: Vec<Queued>) -> (Vec<Command>, Vec<Waiter>) {
+    let mut commands = Vec::with_capacity(batch.len());
+    let waiters = batch.into_iter().map(|Queued { request, asker, admission }| {
+        let replies_early = request.may_be_answered_early();
+        let before = commands.len();
+        commands.extend(request.commands);
+        let commands = commands.len() - before;
+        Waiter { asker: Some(asker), commands, replies_early, _admission: admission }
+    });
+    let waiters = waiters.collect();
+    (commands, waiters)
+}
+
+/// Splits a batch into parts that can each be forwarded in one message.
+pub fn by_kind(batch: Vec<Queued>) -> impl Iterator<Item = Vec<Queued>> {
+    let mut parts: Vec<(WriteKind, Vec<Queued>)> = Vec::new();
+    for queued in batch {
+        let kind = queued.request.kind();
+        match parts.iter_mut().find(|(other, _)| *other == kind) {
+            Some((_, part)) => part.push(queued),
+            None => parts.push((kind, vec![queued])),
+        }
+    }
+    parts.into_iter().map(|(_, part)| part)
 }
 
 /// The sending end of the queue, for all threads.
@@ -101,9 +139,9 @@ pub struct WriteQueue {
 }
 
 impl WriteQueue {
-    /// Returns the queue, and the task that makes batches of its entries. The writes in the queue may hold
+    /// Returns the queue, and its receiving end. The writes in the queue may hold
     /// `max_bytes`.
-    pub fn new(writer: Writer, max_bytes: usize) -> (Self, impl Future<Output = ()> + Send + 'static) {
+    pub fn new(max_bytes: usize) -> (Self, Gatherer) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
         let gatherer = Gatherer {
@@ -114,9 +152,8 @@ impl WriteQueue {
             linger: Timer::default(),
         };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
-        let gathering = gather(gatherer, writer, batches.clone());
         let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, waiting, batches, load }, gathering)
+        (Self { queue, waiting, batches, load }, gatherer)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -146,7 +183,7 @@ impl WriteQueue {
 }
 
 /// The receiving end of the queue, which makes the batches.
-struct Gatherer {
+pub struct Gatherer {
     queue: mpsc::UnboundedReceiver<Queued>,
     /// One permit for each command in the queue. A task that waits for many permits is woken once,
     /// when all of them are there. A queue would wake the task for each command, which costs a
@@ -181,6 +218,25 @@ impl Batch {
 }
 
 impl Gatherer {
+    /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
+    /// answered, or after [`MAX_GATHER`].
+    pub async fn run(mut self, writes: Arc<Writes>) {
+        let mut next_turn = Timer::default();
+        while let Some(batch) = self.next_batch().await {
+            debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
+            let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
+            let has_room = writes.wait_for_disk().await;
+
+            let (writes, commands) = (writes.clone(), batch.commands);
+            let writing = tokio::spawn(async move {
+                writes.write_batch(batch.writes, has_room).await;
+                drop(permit);
+            });
+            let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
+            self.expected = commands + self.waiting.available_permits();
+        }
+    }
+
     /// Returns the entries that wait, in order and up to the limits, together with those that
     /// arrive within [`MAX_LINGER`]. `None`: the queue is closed.
     async fn next_batch(&mut self) -> Option<Batch> {
@@ -217,26 +273,5 @@ impl Gatherer {
                 false => self.held = Some(next),
             }
         }
-    }
-}
-
-/// Makes one batch after the other and starts writing each. The next batch begins when the last one
-/// is answered, or after [`MAX_GATHER`].
-async fn gather(mut gatherer: Gatherer, writer: Writer, batches: Arc<Semaphore>) {
-    let mut next_turn = Timer::default();
-    loop {
-        let Some(Batch { writes, commands, .. }) = gatherer.next_batch().await else { return };
-        let Ok(permit) = batches.clone().acquire_owned().await else { return };
-        let has_room = writer.has_room().await;
-        let writer = writer.clone();
-        let writing = tokio::spawn(async move {
-            match has_room {
-                true => writer.write(writes).await,
-                false => writer.turn_away(writes),
-            }
-            drop(permit);
-        });
-        let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
-        gatherer.expected = commands + gatherer.waiting.available_permits();
     }
 }

@@ -91,6 +91,11 @@ pub struct WriteKind {
 }
 
 impl WriteRequest {
+    /// A copy for another attempt, which has this much time.
+    pub fn within(&self, timeout: Duration) -> Self {
+        Self { commands: self.commands.clone(), options: WriteOptions { timeout, ..self.options } }
+    }
+
     /// Bytes of keys and values. For transactions, the size of the whole command.
     pub fn bytes(&self) -> usize {
         self.commands.iter().map(payload_bytes).sum()

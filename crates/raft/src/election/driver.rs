@@ -15,7 +15,7 @@ use super::super::Consensus;
 use super::super::timing::Timing;
 use super::super::view::View;
 use super::election_time::election_time;
-use super::{Decision, ElectionView, Fitness, Voter, decide, ranked};
+use super::{Decision, ElectionView, Fitness, Voter, decide, policy, ranked};
 
 /// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
 /// until a node leads.
@@ -142,7 +142,7 @@ impl Driver {
             ..election_view(&view, self.consensus.me(), timing)
         };
         match decide(self.policy, &policy_view) {
-            Decision::Wait => self.narrate_waiting(&policy_view),
+            Decision::Wait => self.log_waiting(&policy_view),
             Decision::Campaign => self.campaign(&view, policy_view.step).await,
             Decision::TransferTo(to) => self.transfer(&view, to).await,
         }
@@ -188,6 +188,14 @@ impl Driver {
 
     fn remember(&mut self, view: &View) {
         if self.vote != Some(view.vote) {
+            debug_assert!(
+                self.vote.is_none_or(
+                    |old| old.term < view.vote.term || old.term == view.vote.term && !old.committed
+                ),
+                "terms only grow, and each has at most one leader: {:?} became {:?}",
+                self.vote,
+                view.vote
+            );
             self.vote = Some(view.vote);
             self.quiet_since = Instant::now();
             self.spread = random::rng().random();
@@ -247,16 +255,12 @@ impl Driver {
     }
 
     /// Logs once for which node a ranked policy waits.
-    fn narrate_waiting(&mut self, view: &ElectionView) {
-        let order = match self.policy {
-            ElectionPolicy::Raft => return,
-            ElectionPolicy::LowestId => ranked::Order::LowestFirst,
-            ElectionPolicy::HighestId => ranked::Order::HighestFirst,
-        };
-        if view.leader_alive || (!view.fresh && view.quiet_for < view.lease) {
+    fn log_waiting(&mut self, view: &ElectionView) {
+        let policy = policy(self.policy);
+        if !policy.follows_ranks() || view.leader_alive || (!view.fresh && view.quiet_for < view.lease) {
             return;
         }
-        let first = ranked::ranking(view, order).first().map(|voter| (voter.id, voter.name.clone()));
+        let first = ranked::ranking(policy, view).first().map(|voter| (voter.id, voter.name.clone()));
         if let Some((id, name)) = first
             && id != view.me
             && self.waiting_for != Some(id)

@@ -4,15 +4,13 @@
 //! ask for votes, and whether a leader should hand over. A leader is lost when its lease has run out, or when
 //! its process has ended (`detector`).
 //!
-//! - `raft`: a node campaigns after a random timeout. Only the end of the leader's process needs none, and is
-//!   followed by turns by rank.
-//! - `lowest-id`, `highest-id`: turns by rank (`ranked`).
-//!
-//! The first election of a new cluster belongs to the first rank: the highest name under `highest-id`, and
-//! otherwise the lowest.
+//! An election reads from top to bottom in `driver`: it looks at the cluster, calls [`decide`], and campaigns or
+//! hands over. Each policy is one type in `policies`, and `ranked` has the turns that they share. The first election
+//! of a new cluster belongs to the first rank.
 
 mod driver;
 mod election_time;
+mod policies;
 mod ranked;
 #[cfg(test)]
 #[path = "tests/traces.rs"]
@@ -23,6 +21,7 @@ use std::time::Duration;
 use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
 
 pub use driver::{drive, transfer_view};
+pub use policies::{Policy, policy};
 
 /// The facts for a policy.
 #[derive(Clone, Debug)]
@@ -87,19 +86,13 @@ pub enum Decision {
     TransferTo(MemberId),
 }
 
-pub fn decide(policy: ElectionPolicy, view: &ElectionView) -> Decision {
-    match policy {
-        _ if view.fitness == Fitness::StateDiffers => last_resort(view, STATE_DIFFERS_LEASES),
-        _ if view.fitness != Fitness::Able && view.leads => {
-            successor(policy, view).map_or(Decision::Wait, Decision::TransferTo)
-        }
-        _ if view.fitness != Fitness::Able => last_resort(view, DISK_LEASES),
-        _ if let Some(decision) = first_election(policy, view) => decision,
-        ElectionPolicy::Raft if view.leader_gone => ranked::decide(view, ranked::Order::LowestFirst),
-        ElectionPolicy::Raft if !view.leader_alive && view.quiet_for >= view.timeout => Decision::Campaign,
-        ElectionPolicy::Raft => Decision::Wait,
-        ElectionPolicy::LowestId => ranked::decide(view, ranked::Order::LowestFirst),
-        ElectionPolicy::HighestId => ranked::decide(view, ranked::Order::HighestFirst),
+/// What this node does now. The rules for unfit nodes and for new clusters come before any policy.
+pub fn decide(name: ElectionPolicy, view: &ElectionView) -> Decision {
+    match view.fitness {
+        Fitness::Able => first_election(policy(name), view).unwrap_or_else(|| policy(name).decide(view)),
+        Fitness::StateDiffers => last_resort(view, STATE_DIFFERS_LEASES),
+        _ if view.leads => successor(name, view).map_or(Decision::Wait, Decision::TransferTo),
+        _ => last_resort(view, DISK_LEASES),
     }
 }
 
@@ -122,26 +115,17 @@ fn last_resort(view: &ElectionView, leases: u32) -> Decision {
 
 /// The voter that should take over from a leader that should not lead. Of the voters that could lead at once,
 /// the policy chooses one.
-pub fn successor(policy: ElectionPolicy, view: &ElectionView) -> Option<MemberId> {
-    let able = view.voters.iter().filter(|voter| voter.id != view.me && voter.caught_up && !voter.draining);
-    match policy {
-        ElectionPolicy::HighestId => able.max_by(|a, b| a.name.cmp(&b.name)),
-        ElectionPolicy::Raft | ElectionPolicy::LowestId => able.min_by(|a, b| a.name.cmp(&b.name)),
-    }
-    .map(|voter| voter.id)
+pub fn successor(name: ElectionPolicy, view: &ElectionView) -> Option<MemberId> {
+    ranked::best_other(policy(name), view).map(|voter| voter.id)
 }
 
 /// In a new cluster, the first rank campaigns at once. The other nodes wait for it as long as they reach it, so
 /// the first leader does not depend on which process is faster. `None` leaves the decision to the policy.
-fn first_election(policy: ElectionPolicy, view: &ElectionView) -> Option<Decision> {
+fn first_election(policy: &dyn Policy, view: &ElectionView) -> Option<Decision> {
     if !view.never_led || view.leader_alive {
         return None;
     }
-    let order = match policy {
-        ElectionPolicy::HighestId => ranked::Order::HighestFirst,
-        ElectionPolicy::Raft | ElectionPolicy::LowestId => ranked::Order::LowestFirst,
-    };
-    let first = *ranked::ranking(view, order).first()?;
+    let first = *ranked::ranking(policy, view).first()?;
     match first.id == view.me {
         true => view.fresh.then_some(Decision::Campaign),
         false => (!first.unreachable && view.quiet_for < FIRST_ELECTION).then_some(Decision::Wait),

@@ -7,54 +7,42 @@
 
 use std::time::Duration;
 
-use super::{Decision, ElectionView, Voter};
+use super::{Decision, ElectionView, Policy, Voter};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    LowestFirst,
-    /// The node with the highest name leads, and takes over when it returns.
-    HighestFirst,
-}
-
-pub fn decide(view: &ElectionView, order: Order) -> Decision {
-    if view.leads {
-        return match order {
-            // The return of a lower node does not interrupt a leader.
-            Order::LowestFirst => Decision::Wait,
-            Order::HighestFirst => hand_over_to_higher(view),
-        };
-    }
-    match !view.leader_alive && is_my_turn(view, order) {
+/// Campaigns if there is no leader and it is this node's turn.
+pub fn take_turns(policy: &dyn Policy, view: &ElectionView) -> Decision {
+    match !view.leads && !view.leader_alive && is_my_turn(policy, view) {
         true => Decision::Campaign,
         false => Decision::Wait,
     }
 }
 
-/// Hands over to the highest voter above this node that could lead at once.
-fn hand_over_to_higher(view: &ElectionView) -> Decision {
-    let Some(me) = view.voters.iter().find(|voter| voter.id == view.me) else { return Decision::Wait };
-    let higher =
-        view.voters.iter().filter(|voter| voter.name > me.name && voter.caught_up && !voter.draining);
-    match higher.max_by(|a, b| a.name.cmp(&b.name)) {
-        Some(voter) => Decision::TransferTo(voter.id),
-        None => Decision::Wait,
+/// Hands over to the first rank that could lead at once, if that comes before this node.
+pub fn yield_to_better(policy: &dyn Policy, view: &ElectionView) -> Decision {
+    let me = view.voters.iter().find(|voter| voter.id == view.me);
+    match (best_other(policy, view), me) {
+        (Some(best), Some(me)) if policy.rank(&best.name, &me.name).is_lt() => Decision::TransferTo(best.id),
+        _ => Decision::Wait,
     }
+}
+
+/// The first rank among the other voters that could lead at once.
+pub fn best_other<'a>(policy: &dyn Policy, view: &'a ElectionView) -> Option<&'a Voter> {
+    let able = view.voters.iter().filter(|voter| voter.id != view.me && voter.caught_up && !voter.draining);
+    able.min_by(|a, b| policy.rank(&a.name, &b.name))
 }
 
 /// The candidates in the order of their turns.
-pub fn ranking(view: &ElectionView, order: Order) -> Vec<&Voter> {
+pub fn ranking<'a>(policy: &dyn Policy, view: &'a ElectionView) -> Vec<&'a Voter> {
     let lost = |voter: &&Voter| view.last_leader == Some(voter.id) && voter.id != view.me;
     let mut ranked: Vec<&Voter> =
         view.voters.iter().filter(|voter| !lost(voter) && !voter.draining).collect();
-    ranked.sort_by(|a, b| a.name.cmp(&b.name));
-    if order == Order::HighestFirst {
-        ranked.reverse();
-    }
+    ranked.sort_by(|a, b| policy.rank(&a.name, &b.name));
     ranked
 }
 
-fn is_my_turn(view: &ElectionView, order: Order) -> bool {
-    let ranked = ranking(view, order);
+fn is_my_turn(policy: &dyn Policy, view: &ElectionView) -> bool {
+    let ranked = ranking(policy, view);
     let Some(rank) = ranked.iter().position(|voter| voter.id == view.me) else { return false };
     let void = view.fresh || view.leader_gone;
     let lease = if void { Duration::ZERO } else { view.lease };
@@ -67,10 +55,15 @@ fn is_my_turn(view: &ElectionView, order: Order) -> bool {
 mod tests {
     use super::super::tests::{LEASE, STEP, view};
     use super::*;
+    use bellwether_base::types::ElectionPolicy::{self, HighestId, LowestId};
     use bellwether_base::types::MemberId;
 
+    fn decide(view: &ElectionView, name: ElectionPolicy) -> Decision {
+        super::super::policy(name).decide(view)
+    }
+
     /// The nodes that campaign in each step after the end of the lease.
-    fn turns(order: Order, lost: Option<u64>, steps: u32) -> Vec<Vec<u64>> {
+    fn turns(order: ElectionPolicy, lost: Option<u64>, steps: u32) -> Vec<Vec<u64>> {
         let campaigns = |step: u32, me: u64| {
             let quiet_for = LEASE + STEP * step + STEP / 2;
             let view = ElectionView { last_leader: lost.map(MemberId), quiet_for, ..view(me) };
@@ -81,33 +74,33 @@ mod tests {
 
     #[test]
     fn one_candidate_a_step_and_round_again() {
-        assert_eq!(turns(Order::LowestFirst, None, 4), [[1], [2], [3], [1]]);
-        assert_eq!(turns(Order::HighestFirst, None, 4), [[3], [2], [1], [3]]);
+        assert_eq!(turns(LowestId, None, 4), [[1], [2], [3], [1]]);
+        assert_eq!(turns(HighestId, None, 4), [[3], [2], [1], [3]]);
     }
 
     #[test]
     fn the_lost_leader_has_no_turn() {
-        assert_eq!(turns(Order::LowestFirst, Some(1), 3), [[2], [3], [2]]);
-        assert_eq!(turns(Order::HighestFirst, Some(3), 3), [[2], [1], [2]]);
+        assert_eq!(turns(LowestId, Some(1), 3), [[2], [3], [2]]);
+        assert_eq!(turns(HighestId, Some(3), 3), [[2], [1], [2]]);
     }
 
     #[test]
     fn nobody_campaigns_within_the_lease_or_under_a_living_leader() {
         let within = ElectionView { quiet_for: LEASE - Duration::from_millis(1), ..view(1) };
-        assert_eq!(decide(&within, Order::LowestFirst), Decision::Wait);
+        assert_eq!(decide(&within, LowestId), Decision::Wait);
         let led = ElectionView { leader_alive: true, quiet_for: LEASE * 9, ..view(1) };
-        assert_eq!(decide(&led, Order::LowestFirst), Decision::Wait);
+        assert_eq!(decide(&led, LowestId), Decision::Wait);
     }
 
     #[test]
     fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
         let mut leading = ElectionView { leads: true, leader_alive: true, ..view(2) };
         leading.voters[0].caught_up = true;
-        assert_eq!(decide(&leading, Order::LowestFirst), Decision::Wait);
-        assert_eq!(decide(&leading, Order::HighestFirst), Decision::Wait);
+        assert_eq!(decide(&leading, LowestId), Decision::Wait);
+        assert_eq!(decide(&leading, HighestId), Decision::Wait);
         leading.voters[2].caught_up = true;
-        assert_eq!(decide(&leading, Order::HighestFirst), Decision::TransferTo(MemberId(3)));
+        assert_eq!(decide(&leading, HighestId), Decision::TransferTo(MemberId(3)));
         leading.voters[2].draining = true;
-        assert_eq!(decide(&leading, Order::HighestFirst), Decision::Wait);
+        assert_eq!(decide(&leading, HighestId), Decision::Wait);
     }
 }

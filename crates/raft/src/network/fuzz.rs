@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::server::{append_from_pb, vote_request_from_pb};
+use super::server::{request_from_pb, vote_request_from_pb};
 use crate::types::{decode_membership, decode_membership_bytes, entry_to_pb, log_id_to_pb, vote_to_pb};
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer as pb;
@@ -11,7 +11,7 @@ use bellwether_fuzz::{explore, mutate};
 /// Decodes the bytes as each message that a peer may send, and converts it for the engine.
 fn decode(bytes: &[u8]) {
     if let Ok(message) = pb::AppendRequest::decode(bytes)
-        && let Ok(append) = append_from_pb(message)
+        && let Ok(append) = request_from_pb(message)
     {
         for entry in append.entries {
             let id = entry.log_id;

@@ -9,7 +9,7 @@
 //! - `faults` disturbs both directions on demand.
 //!
 //! Each unary message, and the first one of each stream, has a header: the cluster, the sender and its run,
-//! and the receiver. The receiver checks it (`node/peers.rs`) before the engine gets the message.
+//! and the receiver. The receiver checks it (the node's `peers`) before the engine gets the message.
 
 pub mod addresses;
 pub mod ask;

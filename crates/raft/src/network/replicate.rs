@@ -1,4 +1,5 @@
-//! Streams log entries to a follower, without waiting for the answers to earlier ones.
+//! Streams log entries to a follower, without waiting for the answers to earlier ones. Both ends of
+//! the stream are here: the leader runs [`replicate`], and the follower [`RaftServer::append`].
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -9,6 +10,7 @@ use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::Instant;
+use tonic::Status;
 
 use bellwether_base::env::Timer;
 use bellwether_base::proto::peer as pb;
@@ -20,6 +22,7 @@ use super::faults::through;
 use super::pool::{Lane, Peer};
 use super::revocable::revocable;
 use super::sent::MessageKind;
+use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
 
 /// The time for which the report of a commit waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
@@ -167,6 +170,42 @@ where
                 return;
             }
         }
+    }
+}
+
+/// The follower's end.
+impl RaftServer {
+    /// Appends a leader's entries, and answers in their order.
+    pub fn append<S>(
+        &self,
+        messages: S,
+    ) -> impl Stream<Item = Result<pb::AppendReply, Status>> + Send + 'static
+    where
+        S: Stream<Item = Result<pb::AppendRequest, Status>> + Send + 'static,
+    {
+        let contact = self.leader_contact.clone();
+        // A broken stream ends the input. If the leader is alive, it opens another one.
+        let (checker, refused) = (self.clone(), Arc::<Mutex<Option<Status>>>::default());
+        let refusal = refused.clone();
+        let requests = messages.scan(self.detector.guard_stream(), move |_, message| {
+            let request = message.and_then(request_from_pb).ok();
+            let checked = request.as_ref().map_or(Ok(()), |request| checker.check_committed(request));
+            if let Err(status) = checked {
+                *refused.lock() = Some(status);
+                return std::future::ready(None);
+            }
+            if let Some(request) = &request {
+                contact.note(&request.vote);
+            }
+            std::future::ready(request)
+        });
+
+        let replies = self.raft.stream_append(requests);
+        let this = self.clone();
+        let encode = move |result| reply_to_pb(result, this.declines());
+        let replies = replies.map(move |reply| reply.map(&encode).map_err(stopped));
+        let ending = futures::stream::once(async move { refusal.lock().take().map(Err) });
+        replies.chain(ending.filter_map(std::future::ready))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Counts the messages of each kind that this node has sent to another one. Requests for votes are rare, and
-//! each is an event (`consensus::events`).
+//! each is an event ([`crate::events`]).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -18,12 +18,13 @@ use tonic::Status;
 
 use bellwether_base::env::Workers;
 use bellwether_base::proto::peer as pb;
-use bellwether_base::types::{ElectionPolicy, MemberId};
+use bellwether_base::types::MemberId;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
 use super::super::committed::MissingEntries;
 use super::super::detector::Detector;
+use super::super::election::Policy;
 use super::super::leader_contact::LeaderContact;
 use super::super::state_machine::SnapshotData;
 use super::super::tie_break::TieBreak;
@@ -50,7 +51,7 @@ pub struct RaftServer {
     pub(crate) leader_contact: LeaderContact,
     pub(crate) detector: Arc<Detector>,
     pub(crate) me: MemberId,
-    pub(crate) policy: ElectionPolicy,
+    pub(crate) policy: &'static dyn Policy,
     /// True if this node is about to stop. Its answers then say so.
     pub(crate) draining: Arc<AtomicBool>,
     pub(crate) pool: PeerPool,
@@ -67,11 +68,13 @@ fn malformed(error: impl ToString) -> Status {
 }
 
 /// The error when the engine has stopped, because the node is stopping.
-fn stopped(error: impl ToString) -> Status {
+pub(super) fn stopped(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
 
-pub(super) fn append_from_pb(message: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+pub(super) fn request_from_pb(
+    message: pb::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     let entries = message.entries.into_iter().map(entry_from_pb).collect::<Result<_, _>>();
     Ok(AppendEntriesRequest {
         vote: vote_from_pb(message.vote).map_err(malformed)?,
@@ -81,7 +84,7 @@ pub(super) fn append_from_pb(message: pb::AppendRequest) -> Result<AppendEntries
     })
 }
 
-fn append_to_pb(result: StreamAppendResult<TypeConfig>, draining: bool) -> pb::AppendReply {
+pub(super) fn reply_to_pb(result: StreamAppendResult<TypeConfig>, draining: bool) -> pb::AppendReply {
     let result = match result {
         Ok(last) => pb::append_reply::Result::Matched(pb::Matched { last: last.map(log_id_to_pb) }),
         Err(StreamAppendError::Conflict(at)) => pb::append_reply::Result::Conflict(log_id_to_pb(at)),
@@ -99,7 +102,7 @@ pub(super) fn vote_request_from_pb(message: pb::VoteRequest) -> Result<VoteReque
 
 impl RaftServer {
     /// Whether this node declines the leadership.
-    fn declines(&self) -> bool {
+    pub(super) fn declines(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
             || self.pool.restrictions().state_differs()
             || self.pool.restrictions().is_disk_low()
@@ -109,7 +112,7 @@ impl RaftServer {
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
     /// notice, because it expects every leader to have them.
-    fn check_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
+    pub(super) fn check_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
         let committed = self.raft.metrics().borrow_watched().local_committed;
         let entries = request.entries.iter().map(|entry| from_raft_id(entry.log_id));
         let ids = request.prev_log_id.map(from_raft_id).into_iter().chain(entries);
@@ -126,40 +129,8 @@ impl RaftServer {
         }
     }
 
-    /// Appends a leader's entries, and answers in their order.
-    pub fn append<S>(
-        &self,
-        messages: S,
-    ) -> impl Stream<Item = Result<pb::AppendReply, Status>> + Send + 'static
-    where
-        S: Stream<Item = Result<pb::AppendRequest, Status>> + Send + 'static,
-    {
-        let contact = self.leader_contact.clone();
-        // A broken stream ends the input. If the leader is alive, it opens another one.
-        let (checker, refused) = (self.clone(), Arc::<Mutex<Option<Status>>>::default());
-        let refusal = refused.clone();
-        let requests = messages.scan(self.detector.guard_stream(), move |_, message| {
-            let request = message.and_then(append_from_pb).ok();
-            let checked = request.as_ref().map_or(Ok(()), |request| checker.check_committed(request));
-            if let Err(status) = checked {
-                *refused.lock() = Some(status);
-                return std::future::ready(None);
-            }
-            if let Some(request) = &request {
-                contact.note(&request.vote);
-            }
-            std::future::ready(request)
-        });
-        let replies = self.raft.stream_append(requests);
-        let this = self.clone();
-        let encode = move |result| append_to_pb(result, this.declines());
-        let replies = replies.map(move |reply| reply.map(&encode).map_err(stopped));
-        let ending = futures::stream::once(async move { refusal.lock().take().map(Err) });
-        replies.chain(ending.filter_map(std::future::ready))
-    }
-
     pub async fn heartbeat(&self, message: pb::AppendRequest) -> Result<pb::AppendReply, Status> {
-        let request = append_from_pb(message)?;
+        let request = request_from_pb(message)?;
         self.check_committed(&request)?;
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
@@ -168,7 +139,7 @@ impl RaftServer {
             Ok(response) => response,
             Err(_) if self.follows_while_writing(&vote) => {
                 self.leader_contact.note(&vote);
-                return Ok(append_to_pb(Ok(None), self.declines()));
+                return Ok(reply_to_pb(Ok(None), self.declines()));
             }
             Err(_) if self.disk_progress.lock().is_broken(self.log.durable_id()) => {
                 // The leader is alive, but must not count on this node.
@@ -182,7 +153,7 @@ impl RaftServer {
         if response.is_success() {
             self.leader_contact.note(&vote);
         }
-        Ok(append_to_pb(response.into_stream_result(prev, last), self.declines()))
+        Ok(reply_to_pb(response.into_stream_result(prev, last), self.declines()))
     }
 
     /// Whether this node follows the leader with this vote, although its disk is busy. The engine answers
@@ -212,8 +183,7 @@ impl RaftServer {
         let (candidate, its_log) = (request.vote.leader_id, request.last_log_id.map(from_raft_id));
         let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
         if response.vote_granted {
-            let could_win =
-                self.policy != ElectionPolicy::Raft && !self.declines() && self.log.last_id() == its_log;
+            let could_win = self.policy.follows_ranks() && !self.declines() && self.log.last_id() == its_log;
             match self.compare_rank(candidate.voted_for) {
                 Some(cmp::Ordering::Less) => self.tie_break.note_granted(candidate.term),
                 Some(_) if could_win => response.vote_granted = !self.tie_break.objects(candidate.term),
@@ -228,8 +198,7 @@ impl RaftServer {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let name = |id| metrics.membership_config.membership().get_node(&id).map(|member| &member.name);
-        let by_name = name(member)?.cmp(name(self.me.0)?);
-        Some(if self.policy == ElectionPolicy::HighestId { by_name.reverse() } else { by_name })
+        Some(self.policy.rank(name(member)?, name(self.me.0)?))
     }
 
     /// Whether this node was just elected and waits for its first answers as the leader. The engine protects

@@ -1,4 +1,9 @@
 //! The files with which a node proves who it is: the cluster's secret, certificates, and keys for tokens.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "only the real process has these files"
+)]
 
 use std::fs;
 use std::io::{self, Write};

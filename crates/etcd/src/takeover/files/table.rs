@@ -1,4 +1,4 @@
-//! Reads the small buckets of etcd's table. `mvcc/backup` reads the keys.
+//! Reads the small buckets of etcd's table. The store reads the keys, as those of a backup.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -7,7 +7,7 @@
 //! 1. At intervals the leader proposes a mark (`StateCheck`), a log entry that changes nothing
 //!    ([`StateComparer::propose_marks`]).
 //! 2. Every node that applies the mark keeps a view of its table as it is right after that entry,
-//!    whatever is written later (`storage/mvcc/hash.rs`). The node reads this view in small steps
+//!    whatever is written later (`hash` in `bellwether_store`). The node reads this view in small steps
 //!    with pauses and computes a hash ([`StateComparer::compare`]). Apply does not wait for that.
 //! 3. Each node asks all others for their hash at the mark, and judges only itself (`judge`). A
 //!    node raises the alarm if its state differs from the majority's. If there is no majority, a
@@ -16,7 +16,7 @@
 //!    also after a restart. It still votes and acknowledges entries, because its log is sound
 //!    (docs/adr/0009).
 //!
-//! The contents of the hash are defined in `storage/mvcc`. `consensus` limits what a node in alarm
+//! The contents of the hash are defined in `bellwether_store`. `bellwether_raft` limits what a node in alarm
 //! may do in elections, and `api` tells clients about the alarm.
 
 mod gather;
@@ -128,7 +128,7 @@ impl StateComparer {
     async fn one_mark(&self) -> Result<(), ProposeError> {
         let mark = command::Op::StateCheck(StateCheck { leader: self.consensus.me().0 });
         let encoded = batch::encode(vec![Command::from(mark)], 0, self.clocks.now());
-        let (at, _) = self.consensus.propose(encoded, None).await?.outcome().await?;
+        let (at, _) = self.consensus.propose(encoded, None).await?;
         let mut compared = self.checks.compared.subscribe();
         // An error means that the node is stopping.
         let _ = compared.wait_for(|last| last.is_some_and(|last| last >= at.index)).await;

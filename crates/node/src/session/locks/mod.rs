@@ -1,4 +1,4 @@
-//! Queues of contenders for locks and elections.
+//! Locks and elections, for all protocols. Both are queues of contenders.
 //!
 //! Each contender has one key, `name/lease`, which is deleted when its lease ends. The contenders
 //! are ordered by the create revisions of their keys. The contender with the oldest key holds the
@@ -7,6 +7,11 @@
 //! Example: three clients want the lock `jobs`. Their keys are `jobs/7fa`, created at revision 5,
 //! `jobs/81c` at 6 and `jobs/83e` at 9. The client of `jobs/7fa` holds the lock. Each of the others
 //! waits only for the key directly before its own, so a deleted key wakes one client, not all.
+//!
+//! A protocol takes a place ([`Session::line_up`]), waits ([`Session::wait_for_turn`]), and gives the place up if its
+//! client has gone. [`Contender`] does these steps for clients that may repeat their request.
+
+mod contender;
 
 use std::time::Duration;
 
@@ -16,6 +21,7 @@ use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
 use bellwether_store::{Access, Store};
 
+pub use self::contender::{Contender, Served};
 use super::kv::failed;
 use super::ops::{
     Change, Compare, Comparison, Delete, Deleted, HistoryReader, KeyRange, KeyValue, PageLimit, Put,
@@ -25,9 +31,8 @@ use super::{ReadOptions, Session, WriteOptions, Written};
 
 /// The lease of a contender that brings none gets this time to live, as in etcd.
 const OWN_LEASE_TTL_S: i64 = 60;
-/// How often a contender's own lease is renewed while the contender waits. The lease survives two
-/// missed renewals.
-const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// A lease is renewed this many times while it lives once, so it survives two missed renewals.
+const RENEWALS: u32 = 3;
 /// The most changes that an observer reads at once.
 const OBSERVED_AT_ONCE: PageLimit = PageLimit { rows: 1024, bytes: 1 << 20 };
 
@@ -44,6 +49,8 @@ pub struct Place {
     pub lease: i64,
     /// The lease was made for this place, not brought by the caller.
     own_lease: bool,
+    /// The time to live of the lease, if this node renews it while the contender waits.
+    renewed_ttl_s: Option<i64>,
 }
 
 /// A place in the queue that was just taken, or that the lease already had.
@@ -177,8 +184,17 @@ impl Session {
             (false, None) => return Err(odd()),
         };
         let first = head.kvs.first().is_none_or(|head| head.create_revision == created);
-        let place = Place { key, created, lease, own_lease };
+        let place =
+            Place { key, created, lease, own_lease, renewed_ttl_s: own_lease.then_some(OWN_LEASE_TTL_S) };
         Ok(LinedUp { place, first, found, revision, at })
+    }
+
+    /// Like [`Session::await_turn`], and keeps the lease alive meanwhile unless that is left to the client.
+    pub async fn wait_for_turn(&self, name: &[u8], place: &Place, timeout: Duration) -> Result<()> {
+        tokio::select! { biased;
+            turn = self.await_turn(name, place, timeout) => turn,
+            lost = self.keep_own_lease(place, timeout) => Err(lost),
+        }
     }
 
     /// Returns when all contenders before this place are gone, or when the place itself is gone.
@@ -210,14 +226,12 @@ impl Session {
         is_there(store, &place.key, place.created).map_err(|error| failed(error, None))
     }
 
-    /// Keeps the lease alive that was made for this place, and returns when it is lost. Never
-    /// returns for a lease that the caller brought.
+    /// Keeps the lease of this place alive, and returns when it is lost. Never returns for a lease that its client
+    /// renews.
     pub async fn keep_own_lease(&self, place: &Place, timeout: Duration) -> Error {
-        if !place.own_lease {
-            return std::future::pending().await;
-        }
+        let Some(ttl_s) = place.renewed_ttl_s else { return std::future::pending().await };
         loop {
-            tokio::time::sleep(KEEP_ALIVE).await;
+            tokio::time::sleep(Duration::from_secs(ttl_s.unsigned_abs()) / RENEWALS).await;
             if let Err(gone @ Error::Refused(Refusal::LeaseNotFound)) =
                 self.renew_lease(place.lease, timeout).await
             {

@@ -4,6 +4,7 @@
 //! can serve such a read by ReadIndex (Ongaro's thesis, section 6.4):
 //!
 //! 1. The node asks the leader for the read index: the log index up to which entries are committed.
+//!    Reads that wait at the same time share the question (`rounds`).
 //! 2. The leader confirms with a majority that it still leads, and answers.
 //! 3. The node waits until it has applied the log up to the read index. Then it reads its own
 //!    store.
@@ -14,26 +15,23 @@
 //! A local read skips all three steps. Only after a restart it waits until everything applied
 //! before the restart is applied again.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+mod rounds;
+
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
-use crate::lease_clock::LeaseClock;
 use crate::retry::retry_until_leader;
-use bellwether_base::env::Timer;
-use bellwether_base::env::planted::{Bug, is_planted};
-use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
-use bellwether_base::types::{Consistency, LogIndex, MemberId, Revision, Role};
-use bellwether_raft::network::client::ask_read_index;
-use bellwether_raft::types::RaftVote;
-use bellwether_raft::{ConfirmError, Consensus};
+use bellwether_base::types::{Consistency, Revision};
 use bellwether_store::Store;
+
+use self::rounds::ReadFailure;
+pub use self::rounds::{ClusterReads, ReadIndex};
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until
 /// the node has recovered.
@@ -43,14 +41,6 @@ const POLL: Duration = Duration::from_millis(5);
 /// The least time between two looks of a request that waits for a change. Many such requests must
 /// not take the processor from busy writers.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// The next round gathers reads until the last one is answered, but at most for this time. On a LAN, rounds
-/// are then as large as the load allows. Over a long way they overlap, so that a read takes one round trip.
-const MAX_GATHER: Duration = Duration::from_millis(2);
-/// The most rounds at the same time. They last for a round trip of half a second.
-const MAX_ROUNDS: usize = 256;
-/// Pause before the next attempt of a leader that no quorum confirmed, but that still counts as the
-/// leader.
-const CONFIRM_AGAIN: Duration = Duration::from_millis(10);
 
 /// How fresh a read must be, and how long it may wait.
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +105,7 @@ impl Reads {
             // Most reads end here, without even reading the clock.
             return Ok(());
         }
+
         let deadline = Instant::now() + timeout;
         match consistency {
             Consistency::Linearizable => drop(self.wait_for_read_index(deadline).await?),
@@ -129,6 +120,7 @@ impl Reads {
             }
             Consistency::Stale | Consistency::Serializable => {}
         }
+
         if let Some(revision) = min_revision
             && self.store.revision() < revision
         {
@@ -187,6 +179,7 @@ impl Reads {
         let ReadIndex { index, lease_clock_ms } = read.inspect_err(|_| {
             self.metrics.counts.failed_read_indexes.inc();
         })?;
+
         let mut applied = cluster.consensus.watch_applied();
         let reached = applied.wait_for(|applied| applied.is_some_and(|at| at.index >= index));
         match tokio::time::timeout_at(deadline, reached).await {
@@ -239,184 +232,4 @@ impl Reads {
             tokio::time::sleep_until(looked + LOOK_AGAIN).await;
         }
     }
-}
-
-/// The reason why there is no read index.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReadFailure {
-    NotLeader,
-    NoQuorum(String),
-}
-
-/// The leader's answer to a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReadIndex {
-    /// The log index that must be applied before the read.
-    pub index: LogIndex,
-    /// The time on the lease clock.
-    pub lease_clock_ms: u64,
-}
-
-type ReadOutcome = std::result::Result<ReadIndex, ReadFailure>;
-
-/// The reads of a node that is a member of a cluster. Gathers them into rounds of confirmation. A
-/// round serves only reads that arrived before it began, so rounds may overlap and end in any order.
-pub struct ClusterReads {
-    queue: mpsc::UnboundedSender<AnswerSender<ReadOutcome>>,
-    consensus: Consensus,
-    clock: LeaseClock,
-    /// Everything applied before the last stop is applied again.
-    recovered: AtomicBool,
-    /// The time from which local reads wait for that.
-    joined: Instant,
-}
-
-impl ClusterReads {
-    /// Also returns the task that confirms the rounds. `recovered`: the last run stopped cleanly, so the
-    /// table has everything that was applied.
-    pub fn new(
-        consensus: Consensus,
-        clock: LeaseClock,
-        recovered: bool,
-    ) -> (Arc<Self>, impl Future<Output = ()> + Send + 'static) {
-        let (queue, waiting) = mpsc::unbounded_channel();
-        let reads = Self {
-            queue,
-            consensus: consensus.clone(),
-            clock: clock.clone(),
-            recovered: AtomicBool::new(recovered),
-            joined: Instant::now(),
-        };
-        (Arc::new(reads), rounds(consensus, clock, waiting))
-    }
-
-    /// Notes when everything applied before the last stop is applied again.
-    pub async fn recover(self: Arc<Self>) {
-        self.consensus.recovered().await;
-        self.recovered.store(true, Ordering::Relaxed);
-        // Scripts that start an etcd wait for these words.
-        tracing::info!("This node is ready to serve client requests");
-    }
-
-    fn may_serve(&self) -> bool {
-        self.recovered.load(Ordering::Relaxed) || is_planted(Bug::LocalReadBeforeRecovery)
-    }
-
-    /// Returns the read index for a read that begins now.
-    async fn read_index(&self) -> ReadOutcome {
-        let stopping = || ReadFailure::NoQuorum("this node is stopping".to_owned());
-        let (asker, answer) = answer_channel();
-        self.queue.send(asker).map_err(|_| stopping())?;
-        answer.await.map_err(|_| stopping())?
-    }
-
-    /// Returns the read index for a follower that takes this node for the leader. `its_vote` is the
-    /// follower's last vote.
-    pub async fn read_index_for(
-        &self,
-        asker: MemberId,
-        its_vote: Option<RaftVote>,
-    ) -> std::result::Result<ReadIndex, String> {
-        if self.consensus.reported_role().0.leader.is_some_and(|leader| leader != self.consensus.me()) {
-            return Err("this node does not lead".to_owned());
-        }
-        let outcome = match self.confirmed_by_asker(asker, its_vote).await {
-            Some(read) => Ok(read),
-            None => self.read_index().await,
-        };
-        outcome.map_err(|failure| match failure {
-            ReadFailure::NotLeader => "this node does not lead".to_owned(),
-            ReadFailure::NoQuorum(why) => why,
-        })
-    }
-
-    /// Tries to confirm the leadership by the asker's vote alone. `None`: a round is needed, which
-    /// also finds the reason if this node does not lead.
-    async fn confirmed_by_asker(&self, asker: MemberId, its_vote: Option<RaftVote>) -> Option<ReadIndex> {
-        let confirming = self.consensus.confirmed_by_asker(asker, its_vote.as_ref()?);
-        let at =
-            tokio::time::timeout(self.consensus.timing().read_round(), confirming).await.ok()?.ok()??;
-        Some(ReadIndex { index: at.index, lease_clock_ms: self.clock.now_ms() })
-    }
-}
-
-async fn rounds(
-    consensus: Consensus,
-    clock: LeaseClock,
-    mut waiting: mpsc::UnboundedReceiver<AnswerSender<ReadOutcome>>,
-) {
-    let (rounds, mut next_turn) = (Arc::new(Semaphore::new(MAX_ROUNDS)), Timer::default());
-    let mut readers = Vec::new();
-    while waiting.recv_many(&mut readers, usize::MAX).await > 0 {
-        let Ok(permit) = rounds.clone().acquire_owned().await else { return };
-        // Let other tasks run first: the reads that they send join this round.
-        tokio::task::yield_now().await;
-        readers.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
-        if is_planted(Bug::ReadJoinsEarlierRound) {
-            let outcome = round(&consensus, &clock).await;
-            readers.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
-            answer(std::mem::take(&mut readers), &outcome);
-            continue;
-        }
-
-        let (consensus, clock, readers) = (consensus.clone(), clock.clone(), std::mem::take(&mut readers));
-        let confirming = tokio::spawn(async move {
-            answer(readers, &round(&consensus, &clock).await);
-            drop(permit);
-        });
-        let _ = next_turn.before(Instant::now() + MAX_GATHER, confirming).await;
-    }
-}
-
-fn answer(readers: Vec<AnswerSender<ReadOutcome>>, outcome: &ReadOutcome) {
-    let mut answers = Answers::default();
-    readers.into_iter().for_each(|reader| answers.add(reader, outcome.clone()));
-    answers.send();
-}
-
-async fn round(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
-    let limit = consensus.timing().read_round();
-    let late = |_| Err(ReadFailure::NoQuorum(format!("no quorum answered within {limit:.1?}")));
-    tokio::time::timeout(limit, one_answer(consensus, clock)).await.unwrap_or_else(late)
-}
-
-/// Asks again if the leader changes before it answers. That is safe, because a read changes
-/// nothing.
-async fn one_answer(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
-    loop {
-        let next_term = consensus.next_term();
-        tokio::select! { biased;
-            outcome = one_round(consensus, clock) => return outcome,
-            () = next_term => consensus.leader_known().await,
-        }
-    }
-}
-
-async fn one_round(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
-    loop {
-        let (reported, fresh) = consensus.reported_role();
-        match reported.leader {
-            Some(leader) if leader != consensus.me() => return ask_leader(consensus, leader).await,
-            None if !fresh => return Err(ReadFailure::NoQuorum("no leader is known".to_owned())),
-            _ => {}
-        }
-        match consensus.confirm_leadership().await {
-            Ok(at) => return Ok(ReadIndex { index: at.index, lease_clock_ms: clock.now_ms() }),
-            Err(ConfirmError::NotLeader) => return Err(ReadFailure::NotLeader),
-            // Two connections may break at the same time. Within the lease it becomes clear whether
-            // there is a quorum.
-            Err(ConfirmError::NoQuorum) if consensus.role() == Role::Leader => {
-                tokio::time::sleep(CONFIRM_AGAIN).await;
-            }
-            Err(error) => return Err(ReadFailure::NoQuorum(error.to_string())),
-        }
-    }
-}
-
-async fn ask_leader(consensus: &Consensus, leader: MemberId) -> ReadOutcome {
-    let Some(peer) = consensus.peer(leader) else { return Err(ReadFailure::NotLeader) };
-    let reply = ask_read_index(&peer, consensus.last_vote()).await.map_err(ReadFailure::NoQuorum)?;
-    let lease_clock_ms = reply.lease_clock_ms;
-    let read = reply.read.map(|at| ReadIndex { index: at.index, lease_clock_ms });
-    read.ok_or(ReadFailure::NoQuorum(reply.refused))
 }
