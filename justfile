@@ -4,7 +4,7 @@
 test:
     cargo test --workspace
 
-# Writes anew what tests compare with: elections, and who may what in docs/security.md; read the diff.
+# Writes anew what tests compare with: elections, and who may what in docs/guides/security.md; read the diff.
 bless:
     TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces everything_served_asks
 
@@ -36,7 +36,7 @@ sim-run *arguments:
 sim-bugs seeds="20":
     just sim-run --histories {{seeds}} bugs
 
-# One kind of fault on real processes with clients, with new seeds for this time. docs/testing.md lists all
+# One kind of fault on real processes with clients, with new seeds for this time. docs/internals/testing.md lists all
 # faults.
 campaign fault="when_nodes_are_killed" seconds="1800":
     TEST_CAMPAIGN_SECONDS={{seconds}} cargo test --release --test it {{fault}} -- --ignored --nocapture
@@ -67,12 +67,12 @@ etcd:
 up *flags:
     cargo run --release -- up {{flags}}
 
-# docs/configuration.md and docs/surfaces.md as the code has them, and the API documentation.
+# docs/reference/configuration.md and docs/reference/routes.md as the code has them, and the API documentation.
 docs:
     cargo run -- docs configuration > target/configuration.md
-    mv target/configuration.md docs/configuration.md
+    mv target/configuration.md docs/reference/configuration.md
     cargo run -- docs surfaces > target/surfaces.md
-    mv target/surfaces.md docs/surfaces.md
+    mv target/surfaces.md docs/reference/routes.md
     cargo doc --workspace --no-deps --document-private-items
 
 # Ten times more writers than a cluster serves, for a minute. The data lies in the target directory, because the
@@ -86,7 +86,7 @@ soak seconds="600":
     mkdir -p target
     TMPDIR=$PWD/target TEST_SOAK_SECONDS={{seconds}} cargo test --release --test it under_load_elects -- --ignored --nocapture
 
-# Compares Bellwether with etcd on this machine, which must be idle. Writes docs/benchmarks.md.
+# Compares Bellwether with etcd on this machine, which must be idle. Writes bench/results/throughput.md.
 bench:
     bench/compare
 
@@ -94,10 +94,10 @@ bench:
 instructions:
     bench/instructions
 
-# Compares them as the data grows, up to ten million revisions. Writes docs/benchmarks-growth.md.
+# Compares them as the data grows, up to ten million revisions. Writes bench/results/growth.md.
 bench-growth:
     bench/compare --growth
 
-# Compares them with requests for very many keys. Writes docs/benchmarks-heavy.md.
+# Compares them with requests for very many keys. Writes bench/results/heavy.md.
 bench-heavy:
     bench/compare --heavy

@@ -89,7 +89,7 @@ spec:
             - name: BELLWETHER_ADVERTISE_URL
               value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
             # All nodes, including this one. The list stays as it is: to add nodes later, start them with
-            # JOIN (docs/operations.md).
+            # JOIN (docs/guides/operations.md).
             - name: BELLWETHER_PEERS
               value: http://$(STATEFUL_SET)-0.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-1.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-2.$(MEMBERS_SERVICE):4000
             - name: BELLWETHER_CLUSTER_SECRET_FILE

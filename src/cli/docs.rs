@@ -22,7 +22,7 @@ pub struct Docs {
 enum Page {
     Configuration,
     Surfaces,
-    /// The table in docs/etcd-compatibility.md
+    /// The table in docs/reference/etcd-compatibility.md
     EtcdFlags,
 }
 
@@ -74,7 +74,7 @@ One port serves everything on this page. Other requests get status 404, and othe
 `UNIMPLEMENTED`.
 
 - **right**: what the caller needs while authentication is on. *read*, *write*: a login. The user's
-  [permissions](security.md#permissions) then decide about each key. *root*: the role `root`. *member*:
+  [permissions](../guides/security.md#permissions) then decide about each key. *root*: the role `root`. *member*:
   the caller must be another member of the cluster.
 - **lasts**: *a request* ends with its reply, or at its timeout. *As long as data moves*: it ends by
   itself, however long that takes. *As long as the client wants*: it ends only when the client ends it
@@ -193,11 +193,15 @@ mod tests {
         for page in Page::value_variants() {
             let name = page.to_possible_value().expect("none is skipped").get_name().to_owned();
             let is_part = matches!(page, Page::EtcdFlags);
-            let file = if is_part { "etcd-compatibility" } else { &name };
-            let path = format!("{}/docs/{file}.md", env!("CARGO_MANIFEST_DIR"));
+            let file = match page {
+                Page::Configuration => "configuration",
+                Page::Surfaces => "routes",
+                Page::EtcdFlags => "etcd-compatibility",
+            };
+            let path = format!("{}/docs/reference/{file}.md", env!("CARGO_MANIFEST_DIR"));
             let (text, expected) = (std::fs::read_to_string(path).unwrap_or_default(), page.text());
             let is_current = if is_part { text.contains(&expected) } else { text == expected };
-            assert!(is_current, "docs/{file}.md needs the output of: cargo run -- docs {name}");
+            assert!(is_current, "docs/reference/{file}.md needs the output of: cargo run -- docs {name}");
         }
     }
 
@@ -212,9 +216,15 @@ mod tests {
             let is_name = code.contains('_') && code.chars().all(|c| c.is_ascii_uppercase() || c == '_');
             is_name && !code.starts_with("BELLWETHER_") && !code.starts_with("ETCD_")
         };
-        for page in
-            ["elections", "etcd-compatibility", "guarantees", "http-api", "lab", "operations", "security"]
-        {
+        for page in [
+            "guides/lab",
+            "guides/operations",
+            "guides/security",
+            "internals/elections",
+            "reference/etcd-compatibility",
+            "reference/guarantees",
+            "reference/http-api",
+        ] {
             let path = format!("{}/docs/{page}.md", env!("CARGO_MANIFEST_DIR"));
             let text = std::fs::read_to_string(path).expect("a page of the repository");
             // Every second part is between backquotes.

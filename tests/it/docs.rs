@@ -97,13 +97,13 @@ async fn the_readme_s_walk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_operator_s_commands() {
-    run_page("docs/operations.md").await;
+    run_page("docs/guides/operations.md").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_may_what() {
     let _turn = ONE_PAGE.lock().await;
-    run_steps(steps("docs/security.md"), Up::start_with_tls().await).await;
+    run_steps(steps("docs/guides/security.md"), Up::start_with_tls().await).await;
 }
 
 /// The sections of the HTTP API whose examples need only a new cluster. The replies in the other sections are
@@ -111,7 +111,7 @@ async fn who_may_what() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_http_api_s_examples() {
     let _turn = ONE_PAGE.lock().await;
-    let mut steps = steps("docs/http-api.md");
+    let mut steps = steps("docs/reference/http-api.md");
     let sections = ["Transactions", "Watch", "Leases", "Locks and elections"];
     steps.retain(|step| sections.contains(&&step.section[..]));
     assert!(steps.len() >= sections.len(), "a section was renamed");
@@ -120,12 +120,12 @@ async fn the_http_api_s_examples() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_laboratory_s_commands() {
-    run_page("docs/lab.md").await;
+    run_page("docs/guides/lab.md").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_load_generator_s_commands() {
-    run_page("docs/bench.md").await;
+    run_page("docs/guides/load-testing.md").await;
 }
 
 #[test]
@@ -216,8 +216,8 @@ fn find_sources(dir: &Path, sources: &mut Vec<PathBuf>) {
 
 fn pages(root: &Path) -> Vec<PathBuf> {
     let mut pages = Vec::new();
-    for dir in [root.to_owned(), root.join("docs"), root.join("docs/adr")] {
-        let entries = std::fs::read_dir(dir).expect("a directory of the repository");
+    for dir in ["", "bench/results", "docs", "docs/adr", "docs/guides", "docs/internals", "docs/reference"] {
+        let entries = std::fs::read_dir(root.join(dir)).expect("a directory of the repository");
         let paths = entries.map(|entry| entry.expect("a readable entry").path());
         pages.extend(paths.filter(|path| path.extension().is_some_and(|e| e == "md")));
     }

@@ -2,7 +2,7 @@
 //!
 //! `support` starts and stops clusters, speaks HTTP, observes the leaders, and records the results of
 //! clients. Each test has its own cluster, directory and ports, so tests can run in parallel.
-//! `docs/testing.md` explains how to run and reproduce them.
+//! `docs/internals/testing.md` explains how to run and reproduce them.
 
 mod alarms;
 mod backups;

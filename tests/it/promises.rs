@@ -1,4 +1,4 @@
-//! `docs/guarantees.md` names a test for each guarantee. This module checks that these tests exist.
+//! `docs/reference/guarantees.md` names a test for each guarantee. This module checks that these tests exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,13 +27,17 @@ fn functions_in(sources: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_promise_names_a_test_that_is_there() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guarantees.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/guarantees.md");
     let page = fs::read_to_string(page).expect("the page");
     let sources: String = sources().iter().map(|source| fs::read_to_string(source).expect("text")).collect();
     let (tests, functions) = (tests_in(&page), functions_in(&sources));
     assert!(tests.len() > MANY, "only {} names were found", tests.len());
     let missing: Vec<&str> = tests.difference(&functions).copied().collect();
-    assert!(missing.is_empty(), "docs/guarantees.md names tests that do not exist:\n{}", missing.join("\n"));
+    assert!(
+        missing.is_empty(),
+        "docs/reference/guarantees.md names tests that do not exist:\n{}",
+        missing.join("\n")
+    );
 }
 
 /// The counter-test: a wrong name is found, and other code is no name.

@@ -85,7 +85,7 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
         let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
         std::fs::read_to_string(path).expect("a file of the repository")
     };
-    let settings = read("docs/configuration.md");
+    let settings = read("docs/reference/configuration.md");
     let (pods, unit) = (read("packaging/kubernetes/bellwether.yaml"), read("packaging/bellwether.service"));
     let names = |text: &str| -> Vec<String> {
         let after = text.split("BELLWETHER_").skip(1).map(|rest| rest.trim_start_matches("DEFAULT_"));

@@ -3,7 +3,7 @@
 //! [`Settings`] is what users write, in flags, environment variables or a file. [`WrittenSettings`] collects
 //! it from these sources. [`Settings::validate`] turns it into a [`Config`], whose values are all usable, or
 //! reports what to fix. The rest of the crate sees only [`Config`]. Messages name a setting in capitals, such
-//! as `HEARTBEAT_MS`, in whatever form the user wrote it. `docs/configuration.md` is generated from
+//! as `HEARTBEAT_MS`, in whatever form the user wrote it. `docs/reference/configuration.md` is generated from
 //! [`Settings`] (see `cli::docs`).
 
 mod listen;

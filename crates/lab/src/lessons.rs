@@ -165,10 +165,10 @@ mod tests {
         }
     }
 
-    /// The tables in `docs/lab.md` have everything that a step can do and expect.
+    /// The tables in `docs/guides/lab.md` have everything that a step can do and expect.
     #[test]
     fn the_page_explains_all_parts_of_a_step() {
-        let page = include_str!("../../../docs/lab.md");
+        let page = include_str!("../../../docs/guides/lab.md");
         for part in ["do", "expect"] {
             let step = format!("title = 'a'\nabout = 'b'\n[[step]]\nsay = 'c'\n{part} = [{{nothing = 'd'}}]");
             let told = Lesson::parse(&step).expect_err("`nothing` is unknown");
@@ -176,7 +176,7 @@ mod tests {
             for name in known.split('`').skip(1).step_by(2) {
                 let is_there =
                     [format!("`{name}`"), format!("`{name} = ")].iter().any(|code| page.contains(code));
-                assert!(is_there, "docs/lab.md lacks {name}");
+                assert!(is_there, "docs/guides/lab.md lacks {name}");
             }
         }
     }

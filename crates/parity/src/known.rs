@@ -1,7 +1,7 @@
 //! The intended differences between Bellwether and etcd, each with its reason.
 //!
 //! This is the only list of them. Comparisons rewrite the outputs that it names, and
-//! `docs/etcd-compatibility.md` shows it (a test checks that).
+//! `docs/reference/etcd-compatibility.md` shows it (a test checks that).
 
 use regex_lite::Regex;
 
@@ -180,7 +180,7 @@ pub fn rewrite(of: &str, output: &str) -> String {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../docs/etcd-compatibility.md");
+    const PAGE: &str = include_str!("../../../docs/reference/etcd-compatibility.md");
 
     #[test]
     fn the_page_has_every_difference() {

@@ -204,7 +204,7 @@ mod tests {
     /// The first column of the table in the documentation has the names of all bugs.
     #[test]
     fn the_documentation_lists_the_planted_bugs() {
-        let page = include_str!("../../../docs/simulation.md");
+        let page = include_str!("../../../docs/internals/simulation.md");
         let (_, section) = page.split_once("## Planted bugs").expect("the section about planted bugs");
         let rows = section.lines().filter(|line| line.starts_with("| `"));
         let cells = rows.filter_map(|row| row.split('|').nth(1));

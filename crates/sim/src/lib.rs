@@ -12,7 +12,7 @@
 //! - Every event goes into a [`trace`]. A seed always gives the same hash.
 //! - [`world`] simulates everything that a node needs from the outside.
 //!
-//! `docs/simulation.md` says which parts are real.
+//! `docs/internals/simulation.md` says which parts are real.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -49,9 +49,9 @@ fn some_histories_pass() {
     check_page(&plans.flat_map(|plan| pass(plan).files).collect());
 }
 
-/// The table in `docs/format.md` has every file that nodes make. There, `*` stands for any text.
+/// The table in `docs/internals/format.md` has every file that nodes make. There, `*` stands for any text.
 fn check_page(files: &BTreeSet<String>) {
-    let page = include_str!("../../../docs/format.md");
+    let page = include_str!("../../../docs/internals/format.md");
     let (_, table) = page.split_once("## Directory\n\n").expect("the table of all files");
     let cells = table.lines().take_while(|line| !line.is_empty()).filter_map(|row| row.split('|').nth(1));
     let known: Vec<&str> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
@@ -62,7 +62,7 @@ fn check_page(files: &BTreeSet<String>) {
         })
     };
     let missing: Vec<&String> = files.iter().filter(|file| !is_known(file)).collect();
-    assert!(missing.is_empty(), "docs/format.md lacks {missing:?}");
+    assert!(missing.is_empty(), "docs/internals/format.md lacks {missing:?}");
     assert!(files.contains("state.redb"), "no node made its table: {files:?}");
 }
 

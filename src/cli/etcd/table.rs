@@ -1,4 +1,4 @@
-//! All flags of etcd 3.7, and what each of them does here. The table in `docs/etcd-compatibility.md` is
+//! All flags of etcd 3.7, and what each of them does here. The table in `docs/reference/etcd-compatibility.md` is
 //! generated from this one.
 //!
 //! - A flag in [`SETS`] sets a setting of Bellwether, and one in [`WORKS`] does it together with others.

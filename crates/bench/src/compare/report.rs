@@ -95,7 +95,7 @@ fn introduction(results: &Comparison) -> String {
     let about = format!(
         "Three nodes of Bellwether and three of etcd {}, on the same machine as the client. Every write is synced to \
         disk. The client uses etcd's protocol with both systems, and also Bellwether's HTTP API. The ratios are the \
-        result, because machines differ. [How to measure your own cluster](bench.md).",
+        result, because machines differ. [How to measure your own cluster](../../docs/guides/load-testing.md).",
         results.etcd_version,
     );
     format!(

@@ -1,5 +1,5 @@
 //! The settings as users write them. Each one is a flag, an environment variable and a line of a file. The
-//! doc comments are the help texts, and the lines of `docs/configuration.md`.
+//! doc comments are the help texts, and the lines of `docs/reference/configuration.md`.
 
 use std::path::PathBuf;
 

@@ -91,7 +91,7 @@ impl Figure {
 fn introduction(results: &Growth) -> String {
     let about = format!(
         "Three nodes of Bellwether and three of etcd {}, which get more and more data. The results are the ratios, and \
-        the change of a value from one size to the next. [The other benchmarks](benchmarks.md).",
+        the change of a value from one size to the next. [The other benchmarks](throughput.md).",
         results.etcd_version,
     );
     page::head("As the data grows", " --growth", &about, results.plan.quick, &results.machine) + "\n\n"

@@ -12,7 +12,7 @@ impl Page for HeavyRequests {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!(
             "The cost of requests for very many keys, and their effect on another client: three nodes of Bellwether, \
-            and three of etcd {}. [The other benchmarks](benchmarks.md).",
+            and three of etcd {}. [The other benchmarks](throughput.md).",
             self.etcd_version,
         );
         let head = page::head("Heavy requests", " --heavy", &about, self.quick, &self.machine);

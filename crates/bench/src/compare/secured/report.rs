@@ -11,7 +11,7 @@ impl Page for Security {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!(
             "Three clusters of Bellwether and three of etcd {}: one without authentication, one with \
-            [users](security.md), and one with TLS. [The other benchmarks](benchmarks.md). The goals: users take at \
+            [users](../../docs/guides/security.md), and one with TLS. [The other benchmarks](throughput.md). The goals: users take at \
             most 1.03 times the processor time, TLS takes at most 1.35 times, and the lead over etcd does not shrink.",
             self.etcd_version,
         );

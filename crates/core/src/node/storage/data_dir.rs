@@ -1,7 +1,7 @@
 //! The small files of the data directory: `identity`, `peers` and `addresses`.
 //!
 //! Each file holds one protobuf message behind a header with a magic number, a format version and a
-//! CRC32C (docs/format.md). A file is always replaced as a whole. For `identity`:
+//! CRC32C (docs/internals/format.md). A file is always replaced as a whole. For `identity`:
 //!
 //! 1. write the new version as `identity.next`, and sync it
 //! 2. rename `identity.next` to `identity`

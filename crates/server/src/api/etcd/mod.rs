@@ -11,7 +11,7 @@
 //! texts and codes.
 //!
 //! `storage/mvcc` decides what a request does, and `node` when it happens.
-//! `docs/etcd-compatibility.md` lists the differences from etcd, and the reasons.
+//! `docs/reference/etcd-compatibility.md` lists the differences from etcd, and the reasons.
 
 mod auth;
 mod check;

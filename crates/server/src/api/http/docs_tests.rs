@@ -1,4 +1,4 @@
-//! Checks that `docs/http-api.md` names every route, parameter, error and limit in the code, and that the
+//! Checks that `docs/reference/http-api.md` names every route, parameter, error and limit in the code, and that the
 //! metrics exist that the pages for operators name.
 
 use axum::body;
@@ -13,7 +13,7 @@ use crate::config::Memory;
 use crate::node::Caller;
 use crate::server::Limits;
 
-const PAGE: &str = include_str!("../../../../../docs/http-api.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/http-api.md");
 
 /// Fails unless a line of the page contains all these words.
 fn says(words: &[&str]) {
@@ -80,8 +80,10 @@ async fn every_metric_that_is_named() {
     let reply = scrape::Scrape::new(session).page(&http::HeaderMap::new()).expect("the metrics");
     let shown = body::to_bytes(reply.into_body(), usize::MAX).await.expect("the whole page");
     let shown = String::from_utf8(shown.into()).expect("text");
-    let pages =
-        [include_str!("../../../../../docs/operations.md"), include_str!("../../../../../docs/security.md")];
+    let pages = [
+        include_str!("../../../../../docs/guides/operations.md"),
+        include_str!("../../../../../docs/guides/security.md"),
+    ];
     let pages = pages.concat();
     let words = pages.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
     let names: Vec<&str> = words.filter(|word| word.starts_with("bellwether_")).collect();

@@ -90,7 +90,7 @@ const HEADERS: [&str; 6] =
     ["if-match", "if-none-match", "content-type", "accept", "content-length", "x-other"];
 const BODIES: &[&str] =
     &["\"", "{", "}", "[", "]", ":", ",", "1", "e400", "null", "\\u", "00e9", "a", " ", "-"];
-/// All statuses in docs/http-api.md but 500, which none of these requests may cause.
+/// All statuses in docs/reference/http-api.md but 500, which none of these requests may cause.
 const STATUSES: [u16; 16] = [200, 304, 307, 400, 404, 405, 408, 409, 410, 412, 413, 414, 429, 503, 504, 501];
 
 /// Splits the input into the pieces of one request. The byte before each piece gives its length.

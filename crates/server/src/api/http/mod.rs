@@ -16,7 +16,7 @@
 //! same port are routes of the same router, and must not bring a fallback of their own. Requests for keys may
 //! bypass the router: see [`Api::is_for_a_key`].
 //!
-//! `docs/http-api.md` describes the API for users. Every change here needs a change there.
+//! `docs/reference/http-api.md` describes the API for users. Every change here needs a change there.
 
 mod body;
 mod changes;

@@ -44,7 +44,7 @@ pub fn document(lab: bool) -> Value {
             "title": "Bellwether",
             "version": env!("CARGO_PKG_VERSION"),
             "summary": "A replicated key-value store",
-            "description": "docs/http-api.md in the source code explains these requests.",
+            "description": "docs/reference/http-api.md in the source code explains these requests.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "paths": paths,

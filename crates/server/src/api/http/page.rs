@@ -33,7 +33,7 @@ pub fn home(session: &Session, parts: &Parts) -> ApiResult {
              /status              the role of this node, the leader and the keys\n\
              /key/name            the value of a key; PUT and DELETE change it\n\
              /v1/keys?prefix=     a range of keys\n\n\
-             docs/http-api.md in the source code describes all requests. Clients of etcd can use this address, too.\n"
+             docs/reference/http-api.md in the source code describes all requests. Clients of etcd can use this address, too.\n"
         ),
     ))
 }

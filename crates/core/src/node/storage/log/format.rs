@@ -1,4 +1,4 @@
-//! The bytes of a segment: its header, its frames and the records in them. `docs/format.md` defines
+//! The bytes of a segment: its header, its frames and the records in them. `docs/internals/format.md` defines
 //! the format. All functions are pure, and all numbers are little-endian.
 //!
 //! ```text

@@ -1,7 +1,7 @@
 //! Rows and their encoding. A row is one change of one key.
 //!
 //! The encoding is canonical: each row has exactly one. So the same bytes serve the table, the
-//! snapshot and the state hash. `docs/format.md` has the layout.
+//! snapshot and the state hash. `docs/internals/format.md` has the layout.
 
 use std::io;
 

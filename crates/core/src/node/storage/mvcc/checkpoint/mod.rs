@@ -16,7 +16,7 @@
 //! because they are later than the checkpoint.
 //!
 //! The file is a stream of frames, like a snapshot: a header, parts with keys in order, and a
-//! footer. `docs/format.md` has the layout.
+//! footer. `docs/internals/format.md` has the layout.
 
 mod read;
 mod record;

@@ -13,7 +13,7 @@
 //!
 //! [`image`] makes the stream from one read transaction, while writes go on. [`receive`] writes the
 //! received bytes to `snapshot.incoming`, checks them and returns the rows. The caller decides how
-//! to transfer the bytes, because the receiver accepts pieces of any size. `docs/format.md` has the
+//! to transfer the bytes, because the receiver accepts pieces of any size. `docs/internals/format.md` has the
 //! layout.
 
 mod image;
