@@ -10,7 +10,6 @@
 //! very many keys on other clients ([`heavy`]), and the cost of authentication and TLS ([`secured`]).
 
 mod accepted;
-mod goals;
 mod growth;
 mod heavy;
 mod loads;

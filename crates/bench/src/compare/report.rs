@@ -1,4 +1,4 @@
-//! The page: the medians of both systems, their ratio, and the state of the goals.
+//! The page: the medians of both systems and their ratio.
 
 use anyhow::Result;
 use serde::Serialize;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::page::{self, Page};
 use super::plots::PLOTS;
 use super::samples::{Clients, Connections, Figure, Job, Samples};
-use super::{Plan, goals, spread};
+use super::{Plan, spread};
 use crate::cluster::NODES;
 use crate::number::{count, number};
 use crate::probe::machine::Machine;
@@ -51,7 +51,6 @@ impl Page for Comparison {
         let pictures = |stem| PLOTS.iter().map(|plot| plot.link(stem)).collect::<String>();
         let sections = [
             introduction(self),
-            goals::table(self),
             stem.map(pictures).unwrap_or_default(),
             self.table("Throughput, operations a second", by_job(Figure::Rate, 0)),
             by_connections(self),
@@ -192,13 +191,21 @@ fn method(results: &Comparison) -> String {
         let rates = by_job(Figure::Rate, 0).into_iter().filter_map(|row| samples.spread(row.figure));
         number(rates.max_by(f64::total_cmp).map(|spread| spread * 100.0), 0)
     };
+    // A single round has no spread, and 0% would read as a perfect result.
+    let variation = match results.plan.rounds {
+        1 => String::new(),
+        _ => format!(
+            " The tables show the medians of the rounds. The highest and the lowest throughput of a load \
+            differed by up to {}% (Bellwether) and {}% (etcd).",
+            spread(&results.bellwether),
+            spread(&results.etcd),
+        ),
+    };
     let worst = |samples: &Samples| number(samples.max(Figure::KilledGap), 2);
     format!(
         "## How it is measured\n\n\
         - Rounds: {rounds}. Each one begins with empty clusters and default settings. Both clusters run at the same \
-        time, and each load runs on one after the other, for {window} s after a warm-up. The tables show the \
-        medians of the rounds. The highest and the lowest throughput of a load differed by up to {ours_spread}% \
-        (Bellwether) and {theirs_spread}% (etcd).\n\
+        time, and each load runs on one after the other, for {window} s after a warm-up.{variation}\n\
         - One load generator measures both systems. Each client sends a request, waits for the answer, and \
         sends the next one. Values have {value} bytes, and the {keys} keys are equally likely. The generator shares \
         the cores with the servers.\n\
@@ -225,8 +232,6 @@ fn method(results: &Comparison) -> String {
         value = results.plan.value_bytes,
         keys = count(results.plan.keys),
         few = super::FEW_CONNECTIONS,
-        ours_spread = spread(&results.bellwether),
-        theirs_spread = spread(&results.etcd),
         outages = results.bellwether.of(Figure::KilledGap).len(),
         ours_worst = worst(&results.bellwether),
         theirs_worst = worst(&results.etcd),

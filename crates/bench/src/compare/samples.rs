@@ -15,7 +15,7 @@ pub enum Clients {
     One,
     /// For requests that are large by themselves.
     Few,
-    /// The load to which the goals refer.
+    /// The load of most measurements.
     Many,
     /// Shows the best effect of batching.
     Most,

@@ -11,8 +11,7 @@ impl Page for Security {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!(
             "Three clusters of Bellwether and three of etcd {}: one without authentication, one with \
-            [users](../../docs/guides/security.md), and one with TLS. [The other benchmarks](throughput.md). The goals: users take at \
-            most 1.03 times the processor time, TLS takes at most 1.35 times, and the lead over etcd does not shrink.",
+            [users](../../docs/guides/security.md), and one with TLS. [The other benchmarks](throughput.md).",
             self.etcd_version,
         );
         let head = page::head("The cost of security", " --secured", &about, self.quick, &self.machine);
