@@ -4,9 +4,10 @@
 test:
     cargo test --workspace
 
-# Writes anew what tests compare with: elections, and who may what in docs/guides/security.md; read the diff.
+# Writes anew what tests compare with: elections, permissions, and the guarantees' tests; read the diff.
 bless:
     TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces everything_served_asks
+    TEST_BLESS=1 cargo test --workspace --test it the_appendix_is_up_to_date
 
 # The tests for every change, or only the given steps.
 ci *steps:
