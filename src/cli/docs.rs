@@ -46,42 +46,45 @@ impl Page {
 const CONFIGURATION: &str = "\
 # Configuration
 
-Every setting of `bellwether serve` can be set in three places. The first place that has it wins:
+`bellwether serve` reads each setting from three places, in this order of precedence:
 
-1. a flag: `--heartbeat-ms 100`. For a setting that is `false` by default, the flag alone means `true`:
-   `--autopilot`;
-2. an environment variable, with `BELLWETHER_` before its name: `BELLWETHER_HEARTBEAT_MS=100`. An empty
-   variable is not set. `NODE_ID`, `PORT`, `PEERS`, `DATA_DIR`, `LISTEN` and `ADVERTISE_URL` also work
-   without the prefix. So do the other settings of the first version, with a warning;
-3. a TOML file that `--config` names: `heartbeat_ms = 100`. `peers` may be a list.
+1. A flag: `--heartbeat-ms 100`. A boolean flag alone, such as `--autopilot`, means `true`.
+2. An environment variable: `BELLWETHER_HEARTBEAT_MS=100`. An empty variable counts as unset. `NODE_ID`,
+   `PORT`, `PEERS`, `DATA_DIR`, `LISTEN` and `ADVERTISE_URL` also work without the prefix.
+3. The TOML file of `--config`: `heartbeat_ms = 100`. `peers` may be a list.
 
-The container image and the systemd unit have some defaults of their own, in variables that begin with
-`BELLWETHER_DEFAULT_`. All three places override them.
+All three override the `BELLWETHER_DEFAULT_` variables of the container image and the systemd unit.
 
-All settings are checked at the start. If some are invalid, the process lists them all, says how to
-fix them, and ends with exit code 2. Unknown variables that begin with `BELLWETHER_` are invalid, too.
+If settings are invalid, the node lists each with its fix and exits with code 2. Unknown `BELLWETHER_`
+variables are invalid, too.
 
 <!-- Written by `bellwether docs configuration`; a test compares it with the code. -->
-
-| setting | flag | default | meaning |
-|---|---|---|---|
 ";
 
+/// The sections of the page, most used first. A setting belongs to the first section that has a part of its
+/// flag, and otherwise to [`OTHER_SETTINGS`].
+const SECTIONS: [(&str, &[&str]); 7] = [
+    ("Cluster", &["config", "node-id", "peers", "join", "data-dir", "secret", "autopilot", "learner"]),
+    ("Network", &["port", "listen", "advertise", "cors"]),
+    ("TLS", &["tls", "cert", "key-file", "ca-file", "crl", "cipher"]),
+    ("Authentication", &["auth", "login"]),
+    ("Elections and replication", &["election", "heartbeat", "--ack", "hash-check"]),
+    ("Disk and history", &["segment", "entries", "log-max", "min-free", "quota", "history"]),
+    ("Limits", &["--max", "timeout", "threads", "cache", "watch"]),
+];
+const OTHER_SETTINGS: &str = "Logging and experiments";
+
 const SURFACES: &str = "\
-# Everything that a node serves
+# Routes
 
-One port serves everything on this page. Other requests get status 404, and other gRPC calls
-`UNIMPLEMENTED`.
+One port serves all of these. Other paths get status 404, and other gRPC calls `UNIMPLEMENTED`.
 
-- **right**: what the caller needs while authentication is on. *read*, *write*: a login. The user's
-  [permissions](../guides/security.md#permissions) then decide about each key. *root*: the role `root`. *member*:
-  the caller must be another member of the cluster.
-- **lasts**: *a request* ends with its reply, or at its timeout. *As long as data moves*: it ends by
-  itself, however long that takes. *As long as the client wants*: it ends only when the client ends it
-  or the node stops. The last two also end if the client reads nothing for 60 s.
-- **limit**: the limit that applies. *requests*: `MAX_INFLIGHT_REQUESTS`. *long calls*: 16,384 streams,
-  downloads and waiting calls per node.
-- A reply to `KV/Range` above 1 MiB is a download: it lasts as long as data moves, and is a long call.
+- **Access** applies while authentication is on. *read* and *write* need a login, and the user's
+  [permissions](../guides/security.md#permissions) for the keys. *root* needs that role, and *member* another node.
+- **Duration**: a *bounded* request ends with its response or timeout. A *transfer* lasts while data moves, and an
+  *open* call until the client ends it or the node stops. Both end if the client reads nothing for 60 s.
+- **Limit**: *requests* is `MAX_INFLIGHT_REQUESTS`. *streams* is 16,384 streams, downloads and waiting calls per
+  node. A `KV/Range` response above 1 MiB is a transfer and counts as a stream.
 
 <!-- Written by `bellwether docs surfaces`; a test compares it with the code. -->
 ";
@@ -89,8 +92,8 @@ One port serves everything on this page. Other requests get status 404, and othe
 fn surfaces() -> String {
     let mut page = SURFACES.to_owned();
     page += "\n## Plain HTTP\n\n";
-    page += "[http-api.md](http-api.md) describes these requests. `--lab` turns on the paths under `/v1/lab`.\n\n";
-    page += "| request | what it is for | parameters | right | lasts | limit |\n|---|---|---|---|---|---|\n";
+    page += "See the [HTTP API](http-api.md), and [fault injection](fault-injection.md) for `/v1/lab`.\n\n";
+    page += "| request | purpose | parameters | access | duration | limit |\n|---|---|---|---|---|---|\n";
     for http in HTTP {
         let query: Vec<_> = http.query.iter().map(|param| format!("`{}`", param.name)).collect();
         let Terms { about, .. } = http.terms;
@@ -99,7 +102,7 @@ fn surfaces() -> String {
     }
     page += "\n## gRPC\n\n";
     page += "Calls with a path under JSON also accept JSON: send it there with `POST`.\n\n";
-    page += "| call | what it is for | JSON | right | lasts | limit |\n|---|---|---|---|---|---|\n";
+    page += "| call | purpose | JSON | access | duration | limit |\n|---|---|---|---|---|---|\n";
     for call in CALLS {
         let paths: Vec<_> = call.json.iter().map(|path| format!("`{path}`")).collect();
         let about = format!("{} | {}", call.terms.about, paths.join(" "));
@@ -118,24 +121,34 @@ fn surface_row(name: &str, about: &str, terms: &Terms) -> String {
         Right::Member => "member",
     };
     let lasts = match terms.life {
-        Life::Bounded => "a request",
-        Life::Transfer => "as long as data moves",
-        Life::Client => "as long as the client wants",
+        Life::Bounded => "bounded",
+        Life::Transfer => "transfer",
+        Life::Client => "open",
     };
     let limit = match terms.limit {
         Limit::None => "none",
         Limit::Requests => "requests",
-        Limit::LongCalls => "long calls",
+        Limit::LongCalls => "streams",
     };
     format!("| {name} | {about} | {right} | {lasts} | {limit} |\n")
 }
 
 fn configuration() -> String {
     let command = Settings::augment_args(Command::new("serve"));
-    let rows = command.get_arguments().filter(|arg| !arg.is_hide_set()).map(row);
     let mut page = CONFIGURATION.to_owned();
-    page.extend(rows);
+    for title in SECTIONS.iter().map(|(title, _)| *title).chain([OTHER_SETTINGS]) {
+        page.extend(["\n## ", title, "\n\n| setting | flag | default | meaning |\n|---|---|---|---|\n"]);
+        page.extend(
+            command.get_arguments().filter(|arg| !arg.is_hide_set() && section(arg) == title).map(row),
+        );
+    }
     page
+}
+
+fn section(arg: &clap::Arg) -> &'static str {
+    let flag = format!("--{}", arg.get_long().unwrap_or_default());
+    let found = SECTIONS.iter().find(|(_, parts)| parts.iter().any(|part| flag.contains(part)));
+    found.map_or(OTHER_SETTINGS, |(title, _)| title)
 }
 
 fn row(arg: &clap::Arg) -> String {
@@ -217,8 +230,11 @@ mod tests {
             is_name && !code.starts_with("BELLWETHER_") && !code.starts_with("ETCD_")
         };
         for page in [
-            "guides/lab",
+            "troubleshooting",
+            "guides/deployment",
+            "guides/migrating-from-etcd",
             "guides/operations",
+            "guides/recovery",
             "guides/security",
             "internals/elections",
             "reference/etcd-compatibility",

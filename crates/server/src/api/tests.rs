@@ -1,4 +1,4 @@
-//! Sends every request that a node serves, once for each kind of user. The table in `docs/guides/security.md` shows
+//! Sends every request that a node serves, once for each kind of user. The table in `tests/permissions.md` shows
 //! which user may do what.
 //!
 //! The test walks the table of surfaces. It fails if a new entry needs a request that is missing here.
@@ -28,7 +28,7 @@ use crate::node::session::{Session, WriteOptions};
 use crate::node::{Caller, Node};
 use crate::proto::etcdserverpb::RangeRequest;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/security.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/permissions.md");
 /// The marks around the table in the page.
 const BEGIN: &str = "<!-- who may what -->\n";
 const END: &str = "<!-- end -->\n";
@@ -254,7 +254,7 @@ async fn everything_served_asks_who_it_is() {
     if std::env::var_os("TEST_BLESS").is_some() {
         std::fs::write(PAGE, format!("{before}{BEGIN}{table}{END}{after}")).expect("written");
     } else {
-        assert_eq!(shown, table, "TEST_BLESS=1 writes docs/guides/security.md anew");
+        assert_eq!(shown, table, "TEST_BLESS=1 writes tests/permissions.md anew");
     }
 }
 

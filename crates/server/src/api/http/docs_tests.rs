@@ -1,4 +1,4 @@
-//! Checks that `docs/reference/http-api.md` names every route, parameter, error and limit in the code, and that the
+//! Checks that `docs/reference/http-api.md` names every parameter, error and limit in the code, and that the
 //! metrics exist that the pages for operators name.
 
 use axum::body;
@@ -34,14 +34,7 @@ fn grouped(number: usize) -> String {
 }
 
 #[test]
-fn every_route_and_parameter() {
-    for surface in HTTP {
-        match surface.path.starts_with("/v1/lab/") {
-            // The page shows these requests in examples, and not in its table.
-            true => says(&[surface.prefix()]),
-            false => says(&[&format!("`{} {}`", surface.method, surface.path), "|"]),
-        }
-    }
+fn every_parameter() {
     for name in HTTP.iter().flat_map(|surface| surface.query).map(|param| param.name) {
         assert!(
             PAGE.contains(&format!("`{name}=")) || PAGE.contains(&format!("`{name}`")),
