@@ -49,7 +49,7 @@ pub struct HoldArgs {
     #[arg(long, value_name = "TIME", value_parser = endpoints::duration)]
     pub timeout: Option<Duration>,
 
-    /// After this time, others can go on if this process dies
+    /// If this process dies, the lock or leadership is released after this time
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
     pub ttl: Duration,
 }

@@ -126,7 +126,7 @@ enum Command {
     Template(template::Template),
     /// Hold a lock while a command runs
     Lock(lock::Lock),
-    /// Run a command on one of several machines, or show which one leads
+    /// Run a command only while this machine is the leader, or show the leader
     Elect(elect::Elect),
     /// Grant, renew, revoke or show leases, or keep one alive while a command runs
     Lease(lease::Lease),

@@ -26,7 +26,7 @@ pub struct Alarm {
 const MEND: &str = "Stop this node";
 const MEND_LOST: &str =
     "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries";
-const MEND_DOUBT: &str = "Start the nodes that are down: the next comparison with a majority decides. Keep every DATA_DIR as it is until then. In a cluster of two there is no majority: see docs/guides/operations.md";
+const MEND_DOUBT: &str = "Start the nodes that are down: the next comparison with a majority decides. Keep every DATA_DIR as it is until then. In a cluster of two there is no majority: see docs/guides/recovery.md";
 
 impl Alarm {
     /// These nodes are a majority and have another state than this node.
