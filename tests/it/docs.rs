@@ -1,44 +1,112 @@
-//! Runs the commands in README.md and docs/ as a reader would.
+//! Runs the commands in README.md and docs/ as a reader would: each page from top to bottom in one shell,
+//! without pauses or retries. The first command that fails ends the page.
 //!
-//! The test runs blocks that are fenced as `console`. Each line that begins with `$ ` runs in a shell beside
-//! a running `bellwether up`. Its output must match the following lines, in which `...` stands for any text.
-//! Blocks that are fenced as `sh` are not run.
+//! | block | what the test does |
+//! |---|---|
+//! | `sh` with a line `bellwether up ...` | starts the page's cluster with these flags, as in another terminal |
+//! | other `sh` | runs it |
+//! | `console` | runs each line after `$ `, and compares standard output with the following lines |
+//! | after `<!-- not run: REASON -->` | skips it, because it needs other machines or programs |
+//!
+//! In expected output, `...` stands for any text in a line.
 
 use std::path::{Path, PathBuf};
 
-use crate::support::{PATIENCE, Up, eventually};
+use crate::support::Up;
 
-/// One command and its expected output.
+const NOT_RUN: &str = "<!-- not run: ";
+/// Follows the output of each step. No command prints this control character.
+const END_OF_STEP: char = '\u{1e}';
+
+/// One command or one `sh` block.
 struct Step {
     /// The position in the page, for the person who has to fix it.
     place: String,
-    /// The heading above the step.
-    section: String,
     command: String,
+    /// The output is not compared if the page shows none.
     expected: Vec<String>,
 }
 
-/// All steps of one page, in order.
-fn steps(page: &str) -> Vec<Step> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
-    let text = std::fs::read_to_string(path).expect("a page of the repository");
-    let mut steps: Vec<Step> = Vec::new();
-    let (mut inside, mut section) = (false, String::new());
-    for (number, line) in (1..).zip(text.lines()) {
-        if let (false, Some(heading)) = (inside, line.strip_prefix("## ")) {
-            section = heading.to_owned();
-        } else if line.starts_with("```") {
-            inside = line == "```console";
-        } else if let (true, Some(command)) = (inside, line.strip_prefix("$ ")) {
-            let place = format!("{page}:{number}");
-            let (command, section) = (command.to_owned(), section.clone());
-            steps.push(Step { place, section, command, expected: Vec::new() });
-        } else if let (true, Some(step)) = (inside, steps.last_mut()) {
-            step.expected.push(line.to_owned());
+/// Everything that a page asks its reader to run.
+#[derive(Default)]
+struct Script {
+    up_flags: Vec<String>,
+    steps: Vec<Step>,
+}
+
+impl Script {
+    fn parse(page: &str, text: &str) -> Self {
+        let mut script = Self::default();
+        let mut lines = (1..).zip(text.lines().map(str::trim_end));
+        let mut is_skipped = false;
+        while let Some((number, line)) = lines.next() {
+            let Some(language) = line.trim_start().strip_prefix("```") else {
+                is_skipped = line.trim_start().starts_with(NOT_RUN);
+                continue;
+            };
+            let block = lines.by_ref().map(|(_, line)| line).take_while(|line| line.trim_start() != "```");
+            let block: Vec<&str> = block.collect();
+            match language {
+                "sh" if !is_skipped => script.add_shell(format!("{page}:{number}"), &block),
+                "console" if !is_skipped => script.add_console(page, number + 1, &block),
+                _ => {}
+            }
+        }
+        script
+    }
+
+    fn add_shell(&mut self, place: String, block: &[&str]) {
+        let words = block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        match words.into_iter().find(|words| words.starts_with(&["bellwether", "up"])) {
+            Some(words) => self.up_flags = words[2..].iter().map(ToString::to_string).collect(),
+            None => self.steps.push(Step { place, command: block.join("\n"), expected: Vec::new() }),
         }
     }
-    assert!(!steps.is_empty(), "{page} shows nothing to run");
-    steps
+
+    fn add_console(&mut self, page: &str, first_line: usize, block: &[&str]) {
+        for (number, line) in (first_line..).zip(block) {
+            if let Some(command) = line.strip_prefix("$ ") {
+                let place = format!("{page}:{number}");
+                self.steps.push(Step { place, command: command.to_owned(), expected: Vec::new() });
+            } else if let Some(step) = self.steps.last_mut() {
+                step.expected.push((*line).to_owned());
+            }
+        }
+    }
+
+    /// Runs all steps in one shell. The error names the first step that failed or printed something else.
+    fn run(&self, up: &Up) -> Result<(), String> {
+        let quoted = self.steps.iter().map(Step::shell).collect::<String>().replace('\'', r"'\''");
+        let outcome = up.run(&format!("printf {END_OF_STEP}; bash -e -c '{quoted}'"));
+        let (Ok(printed) | Err(printed)) = &outcome;
+
+        // A failure begins with the exit status, which the first mark separates from the output.
+        let mut outputs = printed.split(END_OF_STEP).skip(1).peekable();
+        for step in &self.steps {
+            let output = outputs.next().unwrap_or_default();
+            let has_failed = outcome.is_err() && outputs.peek().is_none();
+            if has_failed || !step.accepts(output) {
+                let verb = if has_failed { "failed" } else { "printed" };
+                return Err(format!("{}: {}\n{verb}: {output}", step.place, step.command));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Step {
+    fn shell(&self) -> String {
+        // Where the page shows no output, only curl's exit code can reveal an error response.
+        let flag = if self.expected.is_empty() { "--fail" } else { "" };
+        format!("curl() {{ command curl {flag} \"$@\"; }}\n{}\nprintf {END_OF_STEP}\n", self.command)
+    }
+
+    fn accepts(&self, output: &str) -> bool {
+        let lines: Vec<&str> = output.trim_end().lines().collect();
+        let is_alike = self.expected.len() == lines.len()
+            && self.expected.iter().zip(&lines).all(|(pattern, line)| matches(pattern, line));
+        is_alike || self.expected.is_empty()
+    }
 }
 
 /// Whether `text` matches `pattern`, in which `...` stands for any text.
@@ -54,78 +122,103 @@ pub fn matches(pattern: &str, text: &str) -> bool {
     rest.ends_with(last)
 }
 
-/// Runs a step, and compares its output.
-fn check(up: &Up, step: &Step) -> Result<(), String> {
-    let printed = up.run(&step.command)?;
-    let lines: Vec<&str> = printed.trim_end().lines().collect();
-    let alike = step.expected.len() == lines.len()
-        && step.expected.iter().zip(&lines).all(|(pattern, line)| matches(pattern, line));
-    if alike || step.expected.is_empty() { Ok(()) } else { Err(format!("printed {printed}")) }
-}
-
-/// Whether a command may be repeated. Reads may come too early, because followers apply writes and notice
-/// leaders a moment later. A load may run twice, and it fails if a busy machine changes the leader meanwhile.
-fn may_be_repeated(command: &str) -> bool {
-    let harmless =
-        ["bellwether status", "bellwether member list", "bellwether get", "bellwether bench", "curl "];
-    harmless.iter().any(|start| command.starts_with(start)) && !command.contains(" -X ")
-}
-
 /// Each page has its own cluster and load, which is enough for two processors at a time.
 static ONE_PAGE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-async fn run_page(page: &str) {
-    let _turn = ONE_PAGE.lock().await;
-    run_steps(steps(page), Up::start(&[]).await).await;
+fn read(page: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
+    std::fs::read_to_string(path).expect("a page of the repository")
 }
 
-async fn run_steps(steps: Vec<Step>, up: Up) {
-    for step in steps {
-        let told = |why: String| format!("{}: {}\n{why}", step.place, step.command);
-        if may_be_repeated(&step.command) {
-            eventually(PATIENCE, || async { check(&up, &step).map_err(told) }).await;
-        } else if let Err(why) = check(&up, &step) {
-            panic!("{}", told(why));
-        }
+/// Runs a page on a cluster of its own, and returns the number of steps.
+async fn run_page(page: &str) -> usize {
+    let script = Script::parse(page, &read(page));
+    if script.steps.is_empty() {
+        return 0;
     }
+    let _turn = ONE_PAGE.lock().await;
+    let flags: Vec<&str> = script.up_flags.iter().map(String::as_str).collect();
+    let up = Up::start_with(&flags, &[]).await;
+    if let Err(why) = script.run(&up) {
+        panic!("{why}");
+    }
+    script.steps.len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_readme_s_walk() {
-    run_page("README.md").await;
+    assert!(run_page("README.md").await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_operator_s_commands() {
-    run_page("docs/guides/operations.md").await;
+async fn the_tutorial() {
+    assert!(run_page("docs/tutorial.md").await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_what() {
-    let _turn = ONE_PAGE.lock().await;
-    run_steps(steps("docs/guides/security.md"), Up::start_with_tls().await).await;
-}
-
-/// The sections of the HTTP API whose examples need only a new cluster. The replies in the other sections are
-/// from several clusters.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_http_api_s_examples() {
-    let _turn = ONE_PAGE.lock().await;
-    let mut steps = steps("docs/reference/http-api.md");
-    let sections = ["Transactions", "Watch", "Leases", "Locks and elections"];
-    steps.retain(|step| sections.contains(&&step.section[..]));
-    assert!(steps.len() >= sections.len(), "a section was renamed");
-    run_steps(steps, Up::start(&[]).await).await;
+async fn every_guide() {
+    let guides = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides");
+    let mut steps = 0;
+    for entry in std::fs::read_dir(guides).expect("a directory of the repository") {
+        let name = entry.expect("a readable entry").file_name();
+        steps += run_page(&format!("docs/guides/{}", name.display())).await;
+    }
+    assert!(steps > 30, "only {steps} steps were found");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_laboratory_s_commands() {
-    run_page("docs/guides/lab.md").await;
+async fn the_examples_of_the_reference() {
+    for page in
+        ["docs/reference/http-api.md", "docs/reference/fault-injection.md", "docs/internals/elections.md"]
+    {
+        assert!(run_page(page).await > 0, "{page} shows nothing to run");
+    }
 }
 
+/// The counter-test: a failed command and a wrong output are both noticed, at their lines.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_load_generator_s_commands() {
-    run_page("docs/guides/load-testing.md").await;
+async fn a_wrong_page_is_noticed() {
+    let up = Up::start(&[]).await;
+    let run = |text: &str| Script::parse("page", text).run(&up);
+    assert_eq!(run("```sh\nname='a b'\n```\n```console\n$ echo $name\na ...\n```"), Ok(()));
+    assert_eq!(run("<!-- not run: it fails -->\n```sh\nfalse\n```"), Ok(()));
+    assert!(run("```sh\ncurl localhost:4001/key/missing\n```").is_err());
+    for wrong in ["```console\n$ true\n$ echo a\nb\n```", "```console\n$ true\n$ false\n$ true\n```"] {
+        assert!(run(wrong).is_err_and(|why| why.starts_with("page:3:")), "{wrong}");
+    }
+}
+
+/// Readers search the troubleshooting page for the text on their screen, so it must quote the program exactly.
+#[test]
+fn troubleshooting_quotes_real_messages() {
+    let code: String =
+        sources().iter().map(|source| std::fs::read_to_string(source).expect("text")).collect();
+    let page = read("docs/troubleshooting.md");
+
+    // Messages are the code in headings and in the first column of tables.
+    let heads = page.lines().filter_map(|line| line.strip_prefix("### ").or(line.strip_prefix("| ")));
+    let heads = heads.filter_map(|line| line.split(" | ").next());
+    let messages: Vec<&str> = heads.flat_map(|head| head.split('`').skip(1).step_by(2)).collect();
+    assert!(messages.len() > 30, "only {} messages were found", messages.len());
+
+    let parts = messages.iter().flat_map(|message| message.split("...")).map(str::trim);
+    let unknown: Vec<&str> = parts.filter(|part| !code.contains(part)).collect();
+    assert!(unknown.is_empty(), "the program does not say: {unknown:#?}");
+}
+
+/// A page that the index does not list is one that nobody finds.
+#[test]
+fn the_index_lists_every_page() {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let index = read("docs/README.md");
+    for page in pages(Path::new(env!("CARGO_MANIFEST_DIR"))) {
+        let Ok(name) = page.strip_prefix(&docs) else { continue };
+        let is_listed = index.contains(&format!("]({})", name.display()));
+        assert!(
+            is_listed || name.starts_with("adr") || name.ends_with("README.md"),
+            "{name:?} is not listed"
+        );
+    }
 }
 
 #[test]
@@ -137,7 +230,7 @@ fn patterns() {
 }
 
 /// The name that a heading has in links: `## What's new` is `#whats-new`.
-fn anchor(heading: &str) -> String {
+pub fn anchor(heading: &str) -> String {
     let kept = |letter: &char| letter.is_alphanumeric() || matches!(letter, ' ' | '-' | '_');
     heading
         .trim_start_matches('#')

@@ -31,15 +31,12 @@ impl Up {
         Self::start_with(&[], flags).await
     }
 
-    pub async fn start_with_tls() -> Self {
-        Self::start_with(&["--tls"], &[]).await
-    }
-
     pub async fn start_with_lab() -> Self {
         Self::start_with(&["--lab"], &[]).await
     }
 
-    async fn start_with(own_flags: &[&str], flags: &[&str]) -> Self {
+    /// Starts it with flags for `bellwether up` itself, and for `bellwether serve`.
+    pub async fn start_with(own_flags: &[&str], flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let first_port = free_ports(PORTS)[0];
         let log = File::create(dir.path().join("up.log")).expect("a file in the test's own directory");
