@@ -56,8 +56,8 @@ impl Script {
     }
 
     fn add_shell(&mut self, place: String, block: &[&str]) {
-        let words = block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        match words.into_iter().find(|words| words.starts_with(&["bellwether", "up"])) {
+        let mut lines = block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        match lines.find(|words| words.starts_with(&["bellwether", "up"])) {
             Some(words) => self.up_flags = words[2..].iter().map(ToString::to_string).collect(),
             None => self.steps.push(Step { place, command: block.join("\n"), expected: Vec::new() }),
         }
@@ -216,7 +216,8 @@ fn the_index_lists_every_page() {
         let is_listed = index.contains(&format!("]({})", name.display()));
         assert!(
             is_listed || name.starts_with("adr") || name.ends_with("README.md"),
-            "{name:?} is not listed"
+            "{} is not listed",
+            name.display()
         );
     }
 }

@@ -67,13 +67,14 @@ fn appendix() -> String {
 
     let mut lines = LIST.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
     while let Some(line) = lines.next() {
-        page += &if let Some(title) = section(line) {
+        let text = if let Some(title) = section(line) {
             let link = format!("../reference/guarantees.md#{}", anchor(title));
             format!("\n## {title}\n\n| [case]({link}) | tests |\n|---|---|\n")
         } else {
             let tests = std::iter::from_fn(|| lines.next_if(|line| line.starts_with(' ')));
             format!("| {line} | {} |\n", tests.map(mention).collect::<Vec<_>>().join(", "))
         };
+        page += &text;
     }
     page
 }
