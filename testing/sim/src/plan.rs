@@ -13,6 +13,9 @@ use crate::environment::{ANY_NETWORK_MS, Environment};
 use crate::liveness::Commits;
 use crate::world::SyncTimes;
 
+/// The election policies that the plans draw from, the default first.
+const POLICIES: [&str; 3] = ["raft", "lowest-id", "highest-id"];
+
 /// The number of nodes in plans that disturb the founding at exact steps. Other plans draw the number.
 pub const NODES: usize = 3;
 /// The possible numbers of nodes in a cluster.
@@ -239,7 +242,8 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         scenario: "campaign".to_owned(),
         starts: vec![Duration::ZERO; nodes],
         lab: rng.random_bool(0.5),
-        election: ["raft", "raft", "lowest-id", "highest-id"][rng.random_range(0..4)],
+        // The default is twice as likely as the others.
+        election: POLICIES[rng.random_range(0..POLICIES.len() + 1).saturating_sub(1)],
         clients: 4,
         watchers: 2,
         ends: length,
@@ -379,7 +383,7 @@ pub fn founding(seed: u64, kind: Founding) -> Plan {
     let mut rng = plan_rng(seed);
     let mut plan = Plan {
         scenario: format!("founding --kind {}", name(kind)),
-        election: ["raft", "lowest-id", "highest-id"][rng.random_range(0..3)],
+        election: POLICIES[rng.random_range(0..POLICIES.len())],
         clients: 1,
         ends: ms(12_000),
         ..Plan::on_any_network(seed)
@@ -464,7 +468,7 @@ pub fn outage(seed: u64) -> Plan {
     let mut plan = Plan {
         scenario: "outage".to_owned(),
         starts: (0..nodes).map(|_| ms(rng.random_range(0..500))).collect(),
-        election: ["raft", "lowest-id", "highest-id"][rng.random_range(0..3)],
+        election: POLICIES[rng.random_range(0..POLICIES.len())],
         clients: 4,
         ..Plan::on_any_network(seed)
     };
