@@ -280,7 +280,9 @@ fn the_sources_that_are_named_exist() {
         let text = std::fs::read_to_string(&page).expect("a readable page");
         // Every second part is between backquotes.
         for name in text.split('`').skip(1).step_by(2).filter(|code| code.ends_with(".rs")) {
-            if !sources.iter().any(|source| source.ends_with(name)) {
+            // `raft/purge.rs` is short for `crates/raft/src/purge.rs`.
+            let in_crate = name.replacen('/', "/src/", 1);
+            if !sources.iter().any(|source| source.ends_with(name) || source.ends_with(&in_crate)) {
                 missing.push(format!("{}: {name}", page.display()));
             }
         }

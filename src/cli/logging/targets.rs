@@ -9,8 +9,23 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Each module that has moved, and its path in version 0.2.0.
 const MOVED: &[(&str, &str)] = &[
+    ("bellwether_api", "bellwether_server::api"),
     ("bellwether_base::env", "bellwether_core::env"),
     ("bellwether_base::env::failing_disk", "bellwether_core::node::lab::failing_disk"),
+    ("bellwether_etcd", "bellwether_server::api::etcd"),
+    ("bellwether_etcd::takeover", "bellwether_core::node::membership::takeover"),
+    ("bellwether_http", "bellwether_server::api::http"),
+    ("bellwether_node", "bellwether_core::node"),
+    ("bellwether_node::data_dir", "bellwether_core::node::storage"),
+    ("bellwether_node::event_log", "bellwether_core::node::narrate"),
+    ("bellwether_node::leader_transfer", "bellwether_core::node::hand_over"),
+    ("bellwether_node::lifecycle", "bellwether_core::node::life"),
+    ("bellwether_node::maintenance", "bellwether_core::node::upkeep"),
+    ("bellwether_node::session::auth", "bellwether_core::node::session::door"),
+    ("bellwether_raft", "bellwether_core::node::consensus"),
+    ("bellwether_server::transport", "bellwether_server::server"),
+    ("bellwether_store", "bellwether_core::node::storage::mvcc"),
+    ("bellwether_wal", "bellwether_core::node::storage::log"),
 ];
 
 /// Each target, and the path in version 0.2.0 of the module that logs under it.
@@ -61,21 +76,6 @@ const TARGETS: &[(&str, &str)] = &[
     ("bellwether::serve", "bellwether_server::serve"),
     ("bellwether::server", "bellwether_server::server"),
     ("bellwether::server::connection", "bellwether_server::server::connection"),
-    ("bellwether_api", "bellwether_server::api"),
-    ("bellwether_etcd", "bellwether_server::api::etcd"),
-    ("bellwether_etcd::takeover", "bellwether_core::node::membership::takeover"),
-    ("bellwether_http", "bellwether_server::api::http"),
-    ("bellwether_node", "bellwether_core::node"),
-    ("bellwether_node::data_dir", "bellwether_core::node::storage"),
-    ("bellwether_node::event_log", "bellwether_core::node::narrate"),
-    ("bellwether_node::leader_transfer", "bellwether_core::node::hand_over"),
-    ("bellwether_node::lifecycle", "bellwether_core::node::life"),
-    ("bellwether_node::maintenance", "bellwether_core::node::upkeep"),
-    ("bellwether_node::session::auth", "bellwether_core::node::session::door"),
-    ("bellwether_raft", "bellwether_core::node::consensus"),
-    ("bellwether_server::transport", "bellwether_server::server"),
-    ("bellwether_store", "bellwether_core::node::storage::mvcc"),
-    ("bellwether_wal", "bellwether_core::node::storage::log"),
 ];
 
 /// The rest of `module` after `outer`, if it is that module or inside it.
