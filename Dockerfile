@@ -5,9 +5,8 @@ FROM rust:1.95.0-slim-bookworm AS dependencies
 WORKDIR /src
 COPY . .
 # Nothing that uses them: Docker keeps the layer in which they are built, until they change.
-RUN rm -r lessons proto src crates/core/src crates/lab/src crates/server/src \
-    && mkdir src crates/core/src crates/lab/src crates/server/src \
-    && touch src/lib.rs crates/core/src/lib.rs crates/lab/src/lib.rs crates/server/src/lib.rs \
+RUN rm -r lessons proto web src crates/*/src \
+    && for crate in ./ crates/*/; do mkdir "${crate}src" && touch "${crate}src/lib.rs"; done \
     && echo 'fn main() {}' > src/main.rs
 
 FROM rust:1.95.0-slim-bookworm AS builder
@@ -20,7 +19,7 @@ COPY . .
 # For `--version`: `--build-arg BUILD_COMMIT=$(git rev-parse --short HEAD)`.
 ARG BUILD_COMMIT
 # Newer than the empty ones that were built.
-RUN touch src/main.rs src/lib.rs crates/core/src/lib.rs crates/lab/src/lib.rs crates/server/src/lib.rs \
+RUN touch src/main.rs src/lib.rs crates/*/src/lib.rs \
     && cargo install --locked --path . --root /out --profile ${PROFILE}
 
 FROM debian:bookworm-slim AS program

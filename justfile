@@ -48,7 +48,7 @@ takeovers rounds="15":
 
 # Random input for one target, for some minutes. `just fuzz` alone lists the targets.
 fuzz target="" seconds="300":
-    @if [ -z "{{target}}" ]; then grep -rhoE 'explore[a-z_]*\("[a-z_]+"' src crates/core | cut -d'"' -f2 | sort; else \
+    @if [ -z "{{target}}" ]; then grep -rhoE 'explore[a-z_]*\("[a-z_]+"' src crates | cut -d'"' -f2 | sort; else \
         TEST_FUZZ_SECONDS={{seconds}} cargo test --release --workspace --lib {{target}} -- --nocapture; fi
 
 # The steps of the course chapter, and failures, in containers.
