@@ -6,6 +6,7 @@
 
 pub mod bellwether;
 mod certificates;
+#[path = "../../../testing/testkit/src/cluster/etcd.rs"]
 pub mod etcd;
 mod ports;
 

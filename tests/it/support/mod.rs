@@ -1,22 +1,30 @@
 //! The tools that all integration tests share.
 
+#[path = "../../../testing/testkit/src/certs.rs"]
 mod certs;
+#[path = "../../../testing/testkit/src/cluster/mod.rs"]
 mod cluster;
 mod detour;
 mod etcd;
 mod files;
+#[path = "../../../testing/testkit/src/http.rs"]
 mod http;
 mod lab;
 mod measure;
 mod observer;
 mod peace;
+#[path = "../../../testing/testkit/src/ports.rs"]
 mod ports;
+#[path = "../../../testing/testkit/src/process.rs"]
 mod process;
 mod raw;
+#[path = "../../../testing/testkit/src/rng.rs"]
 mod rng;
+#[path = "../../../testing/testkit/src/sse.rs"]
 mod sse;
 mod up;
 mod watch;
+#[path = "../../../testing/testkit/src/workload.rs"]
 mod workload;
 
 use std::future::Future;

@@ -1,0 +1,1 @@
+//! The tools that tests and benchmarks share.
