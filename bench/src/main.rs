@@ -1,7 +1,7 @@
 //! `bellwether-bench` has two subcommands:
 //!
 //! - `instructions` checks the instruction counts of the hot parts from callgrind ([`instructions`]).
-//! - `compare` starts [`cluster`]s of both systems in turn, loads them with the same generator, stops their
+//! - `compare` starts clusters of both systems in turn, loads them with the same generator, stops their
 //!   leaders, measures their memory, and writes the page with the ratios ([`compare`]).
 //!
 //! The generator is [`bellwether_load`], which `bellwether bench` also uses. Everything runs on one thread,
@@ -16,7 +16,6 @@ mod probe;
 
 use std::process::ExitCode;
 
-use bellwether_bench::cluster;
 use clap::Parser;
 
 fn main() -> ExitCode {

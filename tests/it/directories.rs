@@ -310,7 +310,7 @@ async fn automatic_backups_of_another_cluster_are_kept() {
         command
             .args(["snapshot", "save", "--every=1s", "--keep=1", "--endpoint", &cluster.url(0)])
             .arg(dir.path());
-        let saving = crate::support::Process::spawn(command, &log);
+        let saving = crate::support::Process::spawn(command, &log).expect("it starts");
         eventually(PATIENCE, || async {
             let said = saving.tail();
             if said.matches("revision").count() >= 3 { Ok(said) } else { Err(said) }

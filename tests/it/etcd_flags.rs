@@ -66,12 +66,12 @@ impl Members {
             .env_clear()
             .envs(variables.iter().map(|(name, value)| (name, value)));
         let log = self.dir.path().join(format!("{}.log", self.names[i]));
-        self.processes[i] = Some(Process::spawn(command, &log));
+        self.processes[i] = Some(Process::spawn(command, &log).expect("it starts"));
     }
 
     async fn stop(&mut self, i: usize) {
         let mut process = self.processes[i].take().expect("a started member");
-        process.signal(Signal::TERM);
+        process.signal(Signal::TERM).expect("it runs");
         process.wait(PATIENCE).await;
     }
 

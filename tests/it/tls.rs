@@ -223,7 +223,7 @@ async fn a_connection_ends_when_its_certificate_is_revoked_and_others_stay() {
     let (first, second) = (certs.client(Some("good")), certs.client(Some("other")));
     let cluster = Cluster::new(1, &[]).with_tls(certs, Some("other"));
     cluster.start_all().await;
-    let open = async |tls| Session::open(cluster.port(0), tls).await.expect("it listens");
+    let open = async |tls| Session::open(cluster.port(0), Some(tls)).await.expect("it listens");
     let (mut revoked, mut stays) = (open(&first).await, open(&second).await);
     revoked.send(Request::get("/livez")).await.expect("not revoked yet");
     stays.send(Request::get("/livez")).await.expect("answered");
@@ -256,7 +256,7 @@ async fn certificates_are_renewed_under_load() {
             let (cluster, done, asked) = (cluster.clone(), done.clone(), asked.clone());
             tokio::spawn(async move {
                 let (node, connector) = (client % 3, cluster.certs().client(None));
-                let mut kept = Session::open(cluster.port(node), &connector).await.expect("it listens");
+                let mut kept = Session::open(cluster.port(node), Some(&connector)).await.expect("it listens");
                 while !done.load(Ordering::Relaxed) {
                     let put = || Request::put(format!("/key/{client}?forward=true"), "1");
                     kept.send(put()).await.expect("the same connection").expect(200);
@@ -319,7 +319,7 @@ impl Drop for Writers {
 
 async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsize; 6]>) {
     let (port, connector) = (cluster.port(client % 3), cluster.certs().client(None));
-    let mut session = Session::open(port, &connector).await.expect("it listens");
+    let mut session = Session::open(port, Some(&connector)).await.expect("it listens");
     loop {
         let put = Request::put(format!("/key/{client}?forward=true&timeout=60s"), "1").timeout(PATIENCE);
         let reply = session.send(put).await.expect("an answer");

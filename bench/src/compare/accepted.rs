@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use bellwether_testkit::Cluster;
 use bytes::Bytes;
 use futures::future::select_all;
 use tokio::time::{sleep, timeout};
 
 use bellwether_load::target::{Freshness, Route, Session, Target};
-
-use crate::cluster::Cluster;
 
 /// The time between two attempts at one node, which is the resolution of all times in this module.
 const RETRY: Duration = Duration::from_millis(5);
@@ -22,8 +21,8 @@ const GIVE_UP: Duration = Duration::from_secs(60);
 const KEY: &str = "accepted";
 
 /// Starts a new cluster. Returns when all nodes work.
-pub async fn start(cluster: &mut Cluster, target: &impl Target) -> Result<()> {
-    cluster.start_all()?;
+pub async fn start(cluster: &Cluster, target: &impl Target) -> Result<()> {
+    cluster.launch_all()?;
     by_any(target).await?;
     everywhere(target).await
 }

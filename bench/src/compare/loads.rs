@@ -4,11 +4,11 @@ use anyhow::{Context, Result, ensure};
 use bellwether_load::target::Target;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::{self as load, Outcome, watch};
+use bellwether_testkit::{Cluster, NODES};
 
 use super::Plan;
 use super::samples::{Clients, Connections, Figure, Job, Samples};
 use super::spent::Spent;
-use crate::cluster::{Cluster, NODES};
 
 /// The limit of errors, as a fraction of all operations in a window. With more errors, the result would not
 /// show the speed.

@@ -28,9 +28,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use bellwether_testkit::{Cluster, NODES, etcd_version};
 use serde::Serialize;
 
-use crate::cluster::{self, NODES};
 use crate::probe::fsync;
 use crate::probe::machine::Machine;
 
@@ -182,14 +182,14 @@ impl Compare {
             quick: self.quick,
             plan: plan.clone(),
             machine: Machine::here(),
-            etcd_version: cluster::etcd::version(&self.etcd)?,
+            etcd_version: etcd_version(&self.etcd)?,
             disk: Samples::default(),
             bellwether: Samples::default(),
             http: Samples::default(),
             etcd: Samples::default(),
         };
-        let bellwether = || cluster::bellwether::cluster(&self.bellwether, &self.dir.join("bellwether"));
-        let etcd = || cluster::etcd::cluster(&self.etcd, &self.dir.join("etcd"));
+        let bellwether = || Cluster::bellwether(&self.bellwether, &self.dir.join("bellwether"), &[]);
+        let etcd = || Cluster::etcd(&self.etcd, &self.dir.join("etcd"), NODES, &[]);
         for round in 1..=plan.rounds {
             eprintln!("round {round} of {}: disk", plan.rounds);
             self.disk(&mut results.disk)?;

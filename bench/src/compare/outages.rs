@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bellwether_load::target::etcd::{EtcdSession, EtcdTarget};
 use bellwether_load::target::{Route, Session, Target};
+use bellwether_testkit::Cluster;
 use bytes::Bytes;
 use rustix::process::Signal;
 use tokio::task::LocalSet;
@@ -18,7 +19,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::samples::{Figure, Samples};
 use super::{Plan, accepted};
-use crate::cluster::Cluster;
 
 /// The pause between two outages, which is longer than the election timeouts of both systems.
 const BETWEEN: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const OUTAGES: [(Signal, Figure); 3] = [
     (Signal::STOP, Figure::PausedGap),
 ];
 
-pub async fn run(cluster: &mut Cluster, plan: &Plan, to: &mut Samples) -> Result<()> {
+pub async fn run(cluster: &Cluster, plan: &Plan, to: &mut Samples) -> Result<()> {
     let all = EtcdTarget::new(&cluster.urls(), None)?;
     for (signal, figure) in OUTAGES {
         for _ in 0..plan.outages {
@@ -50,7 +50,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan, to: &mut Samples) -> Result
             to.add(figure, gap.as_secs_f64());
             match signal {
                 Signal::STOP => cluster.signal(leader, Signal::CONT)?,
-                _ => cluster.start(leader)?,
+                _ => cluster.launch(leader)?,
             }
             accepted::everywhere(&all).await?;
         }
@@ -58,7 +58,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan, to: &mut Samples) -> Result
     Ok(())
 }
 
-async fn gap(cluster: &mut Cluster, leader: usize, signal: Signal) -> Result<Duration> {
+async fn gap(cluster: &Cluster, leader: usize, signal: Signal) -> Result<Duration> {
     let mut urls = cluster.urls();
     urls.remove(leader);
     let others = EtcdTarget::new(&urls, None)?;
@@ -72,7 +72,7 @@ async fn gap(cluster: &mut Cluster, leader: usize, signal: Signal) -> Result<Dur
         sleep(AROUND).await;
         cluster.signal(leader, signal)?;
         if signal != Signal::STOP {
-            cluster.wait_end(leader).await?;
+            cluster.wait_end(leader).await;
         }
         timeout(GIVE_UP, until_led(&others)).await.context("nobody took over")?;
         sleep(AROUND).await;

@@ -1,13 +1,13 @@
 //! The page: the medians of both systems and their ratio.
 
 use anyhow::Result;
+use bellwether_testkit::NODES;
 use serde::Serialize;
 
 use super::page::{self, Page};
 use super::plots::PLOTS;
 use super::samples::{Clients, Connections, Figure, Job, Samples};
 use super::{Plan, spread};
-use crate::cluster::NODES;
 use crate::number::{count, number};
 use crate::probe::machine::Machine;
 

@@ -11,12 +11,12 @@ use anyhow::{Context, Result};
 use bellwether_load::probe::process::{CpuTime, resident_bytes};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::{Body, HttpTarget};
+use bellwether_testkit::Cluster;
 use tokio::time::{Instant, sleep};
 
 use super::loads::{self, Party};
 use super::samples::{Connections, Figure, Samples};
 use super::{FEW_CONNECTIONS, FILL_CLIENTS, Plan, accepted, outages, spread};
-use crate::cluster::Cluster;
 
 /// The time for background work after a fill (flushing, compaction).
 const AFTER_FILL: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ pub async fn run(mut sides: [Side<'_>; 2], plan: &Plan) -> Result<()> {
         side.cluster.check()?;
     }
     for side in &mut sides {
-        outages::run(&mut side.cluster, plan, side.samples).await.context(side.name)?;
+        outages::run(&side.cluster, plan, side.samples).await.context(side.name)?;
         side.cluster.check()?;
     }
     Ok(())
@@ -69,7 +69,7 @@ impl Side<'_> {
     async fn start(&mut self, plan: &Plan) -> Result<()> {
         let target = EtcdTarget::new(&self.cluster.urls(), None)?;
         let began = Instant::now();
-        self.cluster.start_all()?;
+        self.cluster.launch_all()?;
         accepted::by_any(&target).await?;
         self.samples.add(Figure::StartToWrite, began.elapsed().as_secs_f64());
         accepted::everywhere(&target).await?;

@@ -7,11 +7,11 @@ use bellwether_load::probe::process::written_bytes;
 use bellwether_load::target::Address;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::Link;
+use bellwether_testkit::Cluster;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 
 use super::samples::{Clients, Figure, Samples};
-use crate::cluster::Cluster;
 
 /// The name that each system has for the number of its log's syncs.
 const SYNCS: [&str; 2] =

@@ -3,21 +3,19 @@
 //! The reference may skip its fsyncs, because its answers do not depend on them, and the machine has other
 //! work.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bellwether_bench::cluster::{Certificates, Cluster, bellwether, etcd};
 use bellwether_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::{MemberListRequest, RangeRequest};
 use bellwether_load::target::etcd::EtcdTarget;
-use bellwether_load::target::{Address, Target};
+use bellwether_load::target::{Access, Address, Target};
+use bellwether_testkit::{Certs, Cluster, NODES, PATIENCE, built};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 
-/// The time after which a cluster counts as failed to start.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two checks whether a cluster serves.
 const PAUSE: Duration = Duration::from_millis(50);
 const TRY: Duration = Duration::from_secs(2);
@@ -59,43 +57,39 @@ pub struct Programs {
 
 impl Programs {
     pub fn etcd(&self) -> Result<PathBuf> {
-        let usual = beside("../etcd/etcd-3.7.3/etcd")?;
+        let usual = built("../etcd/etcd-3.7.3/etcd")?;
         let etcd = self.etcd.clone().unwrap_or(usual);
         ensure!(etcd.is_file(), "no etcd at {}: `tests/etcd/run prepare` gets it", etcd.display());
         Ok(etcd)
     }
 
     fn bellwether(&self) -> Result<PathBuf> {
-        let bellwether = self.bellwether.clone().unwrap_or(beside("bellwether")?);
+        let bellwether = self.bellwether.clone().unwrap_or(built("bellwether")?);
         ensure!(bellwether.is_file(), "no bellwether at {}: build it first", bellwether.display());
         Ok(bellwether)
     }
 
     /// Starts three nodes of Bellwether.
     pub async fn start_bellwether(&self) -> Result<Cluster> {
-        let settings = PATIENT_NODES.map(|(name, value)| (name, value.to_owned()));
-        let dir = self.place("bellwether");
-        started(bellwether::cluster_with(&self.bellwether()?, &dir, &settings, None)?).await
+        started(Cluster::bellwether(&self.bellwether()?, &self.place("bellwether"), &PATIENT_NODES)?).await
     }
 
     /// Starts a cluster of etcd with this number of members, in a directory with this name.
     pub async fn start_etcd(&self, members: usize, name: &str) -> Result<Cluster> {
-        let dir = self.place(name);
-        started(etcd::cluster_of(members, &self.etcd()?, &dir, &ETCD_FLAGS, None)?).await
+        started(Cluster::etcd(&self.etcd()?, &self.place(name), members, &ETCD_FLAGS)?).await
     }
 
     /// Starts three nodes with TLS. Returns when they have a leader.
-    pub async fn start_secured(&self, system: System, certificates: &Certificates) -> Result<Cluster> {
-        let settings = PATIENT_NODES.map(|(name, value)| (name, value.to_owned()));
+    pub async fn start_secured(&self, system: System, certs: &Certs) -> Result<Cluster> {
         // A cluster without TLS may run at the same time.
         let dir = self.place(&format!("{}-tls", system.name()));
-        let with = Some(certificates);
-        let mut cluster = match system {
-            System::Bellwether => bellwether::cluster_with(&self.bellwether()?, &dir, &settings, with)?,
-            System::Etcd => etcd::cluster_of(3, &self.etcd()?, &dir, &ETCD_FLAGS, with)?,
+        let cluster = match system {
+            System::Bellwether => Cluster::bellwether(&self.bellwether()?, &dir, &PATIENT_NODES)?,
+            System::Etcd => Cluster::etcd(&self.etcd()?, &dir, NODES, &ETCD_FLAGS)?,
         };
-        cluster.start_all()?;
-        let nodes = Address::parse_all_for(&cluster.urls(), &certificates.access(Some("root"))?)?;
+        let cluster = cluster.with_tls(certs.clone(), None);
+        cluster.launch_all()?;
+        let nodes = Address::parse_all_for(&cluster.urls(), &as_root(certs)?)?;
         let (target, end) = (EtcdTarget::of(nodes, None), Instant::now() + PATIENCE);
         while let Err(error) = target.leader().await {
             cluster.check()?;
@@ -106,9 +100,9 @@ impl Programs {
     }
 
     /// Creates certificates, also for the clients root and alice.
-    pub fn certificates(&self, asks_clients: bool) -> Result<Certificates> {
-        let dir = self.place("certificates");
-        Certificates::make(&self.bellwether()?, &dir, &["root", "alice"], asks_clients)
+    pub fn certificates(&self, asks_clients: bool) -> Result<Certs> {
+        let certs = Certs::create(&self.bellwether()?, &self.place("certificates"), &["root", "alice"])?;
+        Ok(if asks_clients { certs.asking_clients() } else { certs })
     }
 
     fn place(&self, name: &str) -> PathBuf {
@@ -116,24 +110,22 @@ impl Programs {
     }
 }
 
-/// A path relative to the directory of the programs that cargo built. This one is an example, in a directory
-/// below.
-fn beside(path: &str) -> Result<PathBuf> {
-    let own = std::env::current_exe().context("where this program is")?;
-    Ok(own.ancestors().nth(2).unwrap_or(Path::new(".")).join(path))
+/// The access for clients that trust the nodes and show root's certificate.
+pub fn as_root(certs: &Certs) -> Result<Access> {
+    Ok(Access { tls: Some(certs.config("ca.crt", Some("root"))?.into()), token: None })
 }
 
-async fn started(mut cluster: Cluster) -> Result<Cluster> {
-    cluster.start_all()?;
+async fn started(cluster: Cluster) -> Result<Cluster> {
+    cluster.launch_all()?;
     for url in cluster.urls() {
-        serves(&mut cluster, &url).await.with_context(|| format!("waiting for {url}"))?;
+        serves(&cluster, &url).await.with_context(|| format!("waiting for {url}"))?;
     }
     Ok(cluster)
 }
 
 /// Returns when this node answers reads and knows the client URL of each member.
-async fn serves(cluster: &mut Cluster, url: &str) -> Result<()> {
-    let members = cluster.urls().len();
+async fn serves(cluster: &Cluster, url: &str) -> Result<()> {
+    let members = cluster.len();
     let end = Instant::now() + PATIENCE;
     loop {
         cluster.check()?;

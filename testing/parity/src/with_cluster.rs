@@ -11,14 +11,15 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bellwether_bench::cluster::Cluster;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Access, Address, Target};
+use bellwether_testkit::Cluster;
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Programs, System};
+use crate::cluster::{Programs, System, as_root};
 
 /// The time after which a program counts as hanging. The program only waits for elections.
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -45,13 +46,13 @@ impl WithCluster {
     /// Returns whether the program succeeded.
     pub async fn run(&self, programs: &Programs) -> Result<bool> {
         let certificates = self.secured.then(|| programs.certificates(true)).transpose()?;
-        let mut cluster = match (&certificates, self.on_etcd) {
+        let cluster = match (&certificates, self.on_etcd) {
             (None, true) => programs.start_etcd(3, "etcd").await?,
             (None, false) => programs.start_bellwether().await?,
             (Some(made), true) => programs.start_secured(System::Etcd, made).await?,
             (Some(made), false) => programs.start_secured(System::Bellwether, made).await?,
         };
-        let access = certificates.as_ref().map_or(Ok(Access::default()), |made| made.access(Some("root")))?;
+        let access = certificates.as_ref().map_or(Ok(Access::default()), as_root)?;
         let nodes = EtcdTarget::of(Address::parse_all_for(&cluster.urls(), &access)?, None);
         let (program, arguments) = self.command.split_first().context("no program")?;
         let mut child = Command::new(program)
@@ -63,14 +64,14 @@ impl WithCluster {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("starting {program}"))?;
-        let served = timeout(PATIENCE, serve(&mut child, &mut cluster, &nodes)).await;
+        let served = timeout(PATIENCE, serve(&mut child, &cluster, &nodes)).await;
         served.context("it hangs")??;
         Ok(child.wait().await?.success())
     }
 }
 
 /// Carries out the requests of the program until its output ends.
-async fn serve(child: &mut Child, cluster: &mut Cluster, nodes: &EtcdTarget) -> Result<()> {
+async fn serve(child: &mut Child, cluster: &Cluster, nodes: &EtcdTarget) -> Result<()> {
     let mut lines = BufReader::new(child.stdout.take().context("its output")?).lines();
     let mut answers = child.stdin.take().context("its input")?;
     let mut killed = None;
@@ -78,12 +79,12 @@ async fn serve(child: &mut Child, cluster: &mut Cluster, nodes: &EtcdTarget) -> 
         let answer = match line.as_str() {
             "kill the leader" => {
                 let leader = leader(nodes).await?;
-                cluster.kill(leader)?;
+                cluster.signal(leader, Signal::KILL)?;
                 killed = Some(leader);
                 format!("killed {}\n", cluster.urls()[leader])
             }
             "start it again" => {
-                cluster.start(killed.context("nobody was killed")?)?;
+                cluster.launch(killed.context("nobody was killed")?)?;
                 "started\n".to_owned()
             }
             _ => {

@@ -1,41 +1,56 @@
-//! Certificates for tests: valid ones from `bellwether certs`, and others that a node must refuse.
+//! Certificates from `bellwether certs`, for the nodes of either system and for their clients.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use anyhow::{Context, Result, ensure};
 use bellwether_client::Tls;
+use rustls::ClientConfig;
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
 
+use crate::cluster::{NODES, node_name};
+use crate::{empty_dir, program, temporary_dir};
+
+/// A directory with certificates, which is removed when the last clone is dropped.
+#[derive(Clone)]
 pub struct Certs {
-    dir: TempDir,
-    /// The names of the nodes that have certificates.
-    nodes: Vec<String>,
-    /// Additional settings for every node, whose files are in this directory.
-    more: Vec<(&'static str, &'static str)>,
+    dir: Arc<TempDir>,
+    /// The number of nodes that have certificates.
+    nodes: usize,
+    /// Additional settings for every node.
+    more: Vec<(String, String)>,
 }
 
 impl Certs {
     pub fn make() -> Self {
-        Self::for_nodes(3)
+        Self::for_nodes(NODES)
     }
 
     /// Certificates for the first `count` nodes of a cluster.
     pub fn for_nodes(count: usize) -> Self {
-        let certs = Self::empty((1..=count).map(|i| format!("node-{i}")).collect());
+        let certs = Self::empty(temporary_dir(), count);
         certs.issue(&[]);
         certs
     }
 
-    fn empty(nodes: Vec<String>) -> Self {
-        Self { dir: tempfile::tempdir().expect("a temporary directory"), nodes, more: Vec::new() }
+    /// Lets `bellwether` create certificates in `dir`, for three nodes and for the users in `clients`.
+    pub fn create(bellwether: &Path, dir: &Path, clients: &[&str]) -> Result<Self> {
+        let certs = Self::empty(empty_dir(dir)?, NODES);
+        let arguments: Vec<&str> = clients.iter().flat_map(|client| ["--client", *client]).collect();
+        certs.issue_by(bellwether, &arguments)?;
+        Ok(certs)
+    }
+
+    fn empty(dir: TempDir, nodes: usize) -> Self {
+        Self { dir: Arc::new(dir), nodes, more: Vec::new() }
     }
 
     /// Other certificates for the same nodes. Members get a new CA, and clients keep theirs.
     pub fn successors(&self) -> Self {
-        let next = Self::empty(self.nodes.clone());
+        let next = Self::empty(temporary_dir(), self.nodes);
         for file in ["ca.crt", "ca.key"] {
             fs::copy(self.path(file), next.path(file)).expect("the CA of the clients");
         }
@@ -44,18 +59,33 @@ impl Certs {
     }
 
     /// Adds a setting with the path of a file to every node.
-    pub fn with(mut self, setting: &'static str, file: &'static str) -> Self {
-        self.more.push((setting, file));
+    pub fn with(mut self, setting: &str, file: &str) -> Self {
+        self.more.push(self.setting(setting, file));
         self
+    }
+
+    /// Makes the nodes require a certificate from every client.
+    pub fn asking_clients(mut self) -> Self {
+        self.more.push(("CLIENT_CERT_AUTH".to_owned(), "true".to_owned()));
+        self.with("TRUSTED_CA_FILE", "ca.crt")
     }
 
     /// Runs `bellwether certs`, which creates the missing certificates.
     pub fn issue(&self, arguments: &[&str]) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-        command.arg("certs").arg(self.dir.path()).args(arguments);
-        let made = command.args(self.nodes.iter().flat_map(|node| ["--node", node.as_str()])).output();
-        let made = made.expect("the binary runs");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        self.issue_by(&program(), arguments).expect("certificates");
+    }
+
+    fn issue_by(&self, bellwether: &Path, arguments: &[&str]) -> Result<()> {
+        let mut command = Command::new(bellwether);
+        command.arg("certs").arg(self.dir()).args(arguments).env_clear();
+        command.args((0..self.nodes).map(|i| format!("--node={}", node_name(i))));
+        let made = command.output().with_context(|| format!("starting {}", bellwether.display()))?;
+        ensure!(made.status.success(), "certs: {}: {}", made.status, String::from_utf8_lossy(&made.stderr));
+        Ok(())
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub fn path(&self, file: &str) -> PathBuf {
@@ -67,12 +97,12 @@ impl Certs {
     }
 
     /// Replaces a file. The new file is renamed, so that a node never reads half of it.
-    pub fn replace(&self, file: &str, content: &[u8]) {
+    pub fn replace(&self, file: &str, content: impl AsRef<[u8]>) {
         fs::write(self.path("new"), content).expect("written");
         fs::rename(self.path("new"), self.path(file)).expect("renamed");
     }
 
-    /// The settings of a node.
+    /// The settings of a node. They are named after etcd's flags.
     pub fn env_of(&self, node: &str) -> Vec<(String, String)> {
         let own = [
             ("CERT_FILE", ".crt"),
@@ -80,11 +110,13 @@ impl Certs {
             ("PEER_CERT_FILE", ".peer.crt"),
             ("PEER_KEY_FILE", ".peer.key"),
         ];
-        let own = own.map(|(setting, ending)| (setting, format!("{node}{ending}")));
-        let ca = ("PEER_TRUSTED_CA_FILE", "peer-ca.crt".to_owned());
-        let more = self.more.iter().map(|(setting, file)| (*setting, (*file).to_owned()));
-        let all = own.into_iter().chain([ca]).chain(more);
-        all.map(|(setting, file)| (setting.to_owned(), self.path(&file).display().to_string())).collect()
+        let own = own.map(|(setting, ending)| self.setting(setting, &format!("{node}{ending}")));
+        let ca = self.setting("PEER_TRUSTED_CA_FILE", "peer-ca.crt");
+        own.into_iter().chain([ca]).chain(self.more.iter().cloned()).collect()
+    }
+
+    fn setting(&self, name: &str, file: &str) -> (String, String) {
+        (name.to_owned(), self.path(file).display().to_string())
     }
 
     /// A client that trusts the CA of the nodes, and shows this certificate if there is one.
@@ -94,10 +126,15 @@ impl Certs {
 
     /// A client with any CA and its own protocols.
     pub fn speaker(&self, trusts: &str, shows: Option<&str>, protocols: &[&str]) -> TlsConnector {
-        let pair = |name: &str| (self.path(&format!("{name}.crt")), self.path(&format!("{name}.key")));
-        let tls = Tls { ca: Some(self.path(trusts)), certificate: shows.map(pair), ..Tls::default() };
-        let mut config = tls.config().expect("certificates and a key");
+        let mut config = self.config(trusts, shows).expect("certificates and a key");
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         TlsConnector::from(Arc::new(config))
+    }
+
+    /// The configuration of a client that trusts the CA in this file, and shows this certificate.
+    pub fn config(&self, trusts: &str, shows: Option<&str>) -> Result<ClientConfig> {
+        let pair = |name: &str| (self.path(&format!("{name}.crt")), self.path(&format!("{name}.key")));
+        let tls = Tls { ca: Some(self.path(trusts)), certificate: shows.map(pair), ..Tls::default() };
+        Ok(tls.config()?)
     }
 }

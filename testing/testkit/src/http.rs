@@ -1,22 +1,33 @@
 //! A small HTTP/1.1 client. Each request has its own connection, so that "the request was never sent" and "no
 //! answer came" can be told apart exactly.
 
-use std::future::Future;
-use std::net::SocketAddr;
+use std::fmt::Display;
+use std::io;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 pub use bellwether_check::Failure;
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
 /// Longer than the server's default timeout (5 s), so that the client receives the server's answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
+
+/// A connection of any network.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -29,7 +40,8 @@ pub struct Request {
 
 impl Request {
     pub fn new(method: Method, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), headers: vec![], body: Bytes::new(), timeout: TIMEOUT }
+        let headers = vec![("host".to_owned(), "127.0.0.1".to_owned())];
+        Self { method, target: target.into(), headers, body: Bytes::new(), timeout: TIMEOUT }
     }
 
     pub fn get(target: impl Into<String>) -> Self {
@@ -70,45 +82,32 @@ impl Request {
         self.send_over(port, None).await
     }
 
-    /// Sends the request, over TLS if a connector is given.
+    /// Sends the request to a port of this machine, over TLS if a connector is given.
     pub async fn send_over(self, port: u16, tls: Option<&TlsConnector>) -> Result<Reply, Failure> {
-        let timeout = self.timeout;
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let stream = match tokio::time::timeout(timeout, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(e)) => return Err(Failure::NotSent(e.to_string())),
-            Err(_) => return Err(Failure::NotSent("connecting took too long".into())),
-        };
-        let exchanging = async {
-            let reply = match tls {
-                None => self.exchange(stream).await,
-                Some(tls) => {
-                    let stream = tls.connect(address.ip().into(), stream).await;
-                    self.exchange(stream.map_err(|error| error.to_string())?).await
-                }
-            };
-            reply.map_err(|error| error.to_string())
-        };
-        match tokio::time::timeout(timeout, exchanging).await {
-            Ok(reply) => reply.map_err(Failure::NoAnswer),
-            Err(_) => Err(Failure::NoAnswer(format!("no answer within {timeout:?}"))),
-        }
+        let stream = connected(self.timeout, TcpStream::connect((HOST, port))).await?;
+        let Some(tls) = tls else { return self.send_on(stream).await };
+        answered(self.timeout, async {
+            let stream = tls.connect(HOST.into(), stream).await?;
+            self.exchange(stream).await.map_err(io::Error::other)
+        })
+        .await
     }
 
-    async fn exchange(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> Result<Reply, hyper::Error> {
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    /// Sends the request on a new connection of any network.
+    pub async fn send_on(self, stream: impl Stream) -> Result<Reply, Failure> {
+        answered(self.timeout, self.exchange(stream)).await
+    }
+
+    async fn exchange(self, stream: impl Stream) -> hyper::Result<Reply> {
+        let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
         let driver = tokio::spawn(connection);
-        let reply = reply_to(sender.send_request(self.into_http())).await?;
+        let reply = Reply::read(sender.send_request(self.into_http()).await?).await?;
         driver.abort();
         Ok(reply)
     }
 
     fn into_http(self) -> http::Request<Full<Bytes>> {
         let mut request = http::Request::builder().method(self.method).uri(self.target);
-        request = request.header("host", "127.0.0.1");
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
@@ -116,41 +115,60 @@ impl Request {
     }
 }
 
-async fn reply_to(
-    sending: impl Future<Output = Result<http::Response<hyper::body::Incoming>, hyper::Error>>,
-) -> Result<Reply, hyper::Error> {
-    let (head, body) = sending.await?.into_parts();
-    Ok(Reply { status: head.status, headers: head.headers, body: body.collect().await?.to_bytes() })
+/// Waits for a connection. After a failure here, the node cannot have seen the request.
+pub async fn connected<T>(
+    timeout: Duration,
+    connecting: impl Future<Output = Result<T, impl Display>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(timeout, connecting).await {
+        Ok(stream) => stream.map_err(|error| Failure::NotSent(error.to_string())),
+        Err(_) => Err(Failure::NotSent("connecting took too long".to_owned())),
+    }
 }
 
-/// A connection over TLS that stays open for several requests, one after another.
+/// Waits for an answer. After a failure here, the request may still take effect.
+async fn answered<T>(
+    timeout: Duration,
+    answering: impl Future<Output = Result<T, impl Display>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(timeout, answering).await {
+        Ok(reply) => reply.map_err(|error| Failure::NoAnswer(error.to_string())),
+        Err(_) => Err(Failure::NoAnswer("no answer in time".to_owned())),
+    }
+}
+
+/// A connection that stays open: for several requests, one after another, or for a streamed reply.
 pub struct Session {
-    sender: hyper::client::conn::http1::SendRequest<Full<Bytes>>,
-    driver: tokio::task::JoinHandle<Result<(), hyper::Error>>,
+    sender: SendRequest<Full<Bytes>>,
+    driver: JoinHandle<hyper::Result<()>>,
 }
 
 impl Session {
-    pub async fn open(port: u16, tls: &TlsConnector) -> Result<Self, Failure> {
-        let not_sent = |error: std::io::Error| Failure::NotSent(error.to_string());
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let stream = TcpStream::connect(address).await.map_err(not_sent)?;
-        let stream = tls.connect(address.ip().into(), stream).await.map_err(not_sent)?;
-        let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = shaken.map_err(|error| Failure::NotSent(error.to_string()))?;
+    pub async fn open(port: u16, tls: Option<&TlsConnector>) -> Result<Self, Failure> {
+        connected(crate::PATIENCE, async {
+            let stream = TcpStream::connect((HOST, port)).await?;
+            match tls {
+                None => Self::on(stream).await,
+                Some(tls) => Self::on(tls.connect(HOST.into(), stream).await?).await,
+            }
+        })
+        .await
+    }
+
+    async fn on(stream: impl Stream) -> io::Result<Self> {
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         Ok(Self { sender, driver: tokio::spawn(connection) })
     }
 
     /// Sends a request. After an error, the session can no longer be used.
     pub async fn send(&mut self, request: Request) -> Result<Reply, Failure> {
-        let timeout = request.timeout;
-        let answering = async {
-            self.sender.ready().await?;
-            reply_to(self.sender.send_request(request.into_http())).await
-        };
-        match tokio::time::timeout(timeout, answering).await {
-            Ok(reply) => reply.map_err(|error| Failure::NoAnswer(error.to_string())),
-            Err(_) => Err(Failure::NoAnswer(format!("no answer within {timeout:?}"))),
-        }
+        answered(request.timeout, async { Reply::read(self.begin(request).await?).await }).await
+    }
+
+    /// Sends a request, and returns as soon as the head of the reply has arrived.
+    pub(crate) async fn begin(&mut self, request: Request) -> hyper::Result<Response<Incoming>> {
+        self.sender.ready().await?;
+        self.sender.send_request(request.into_http()).await
     }
 }
 
@@ -168,6 +186,11 @@ pub struct Reply {
 }
 
 impl Reply {
+    pub(crate) async fn read(response: Response<Incoming>) -> hyper::Result<Self> {
+        let (head, body) = response.into_parts();
+        Ok(Self { status: head.status, headers: head.headers, body: body.collect().await?.to_bytes() })
+    }
+
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -177,6 +200,11 @@ impl Reply {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("no JSON ({e}): {self:?}"))
     }
 
+    /// The body as JSON, or `Null` if it is not JSON.
+    pub fn json_or_null(&self) -> Value {
+        serde_json::from_slice(&self.body).unwrap_or_default()
+    }
+
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -184,6 +212,11 @@ impl Reply {
     /// The modification revision in the entity tag.
     pub fn etag(&self) -> Option<u64> {
         self.header("etag")?.trim_matches('"').parse().ok()
+    }
+
+    /// The revision of the answering node's store.
+    pub fn store_revision(&self) -> Option<u64> {
+        self.header("x-bellwether-revision")?.parse().ok()
     }
 
     #[track_caller]

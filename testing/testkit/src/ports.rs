@@ -1,4 +1,4 @@
-//! Ports for the nodes of tests. Each port is used only once.
+//! Ports for the nodes of tests and benchmarks. Each port is used only once.
 
 use std::net::TcpListener;
 use std::ops::Range;

@@ -1,63 +1,48 @@
-//! One `bellwether serve` process: its start, signals, exit and log.
+//! One server process: its start, signals, exit and log.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::eventually;
-
+/// The time between two checks whether a process has ended. It is short, because benchmarks time restarts.
+const END_POLL: Duration = Duration::from_millis(2);
 /// The number of log lines that a failed test shows.
 const TAIL_LINES: usize = 40;
 
+/// A process that is killed when this value is dropped.
 pub struct Process {
     child: Child,
     log: PathBuf,
-    pub paused: bool,
+    pub(crate) paused: bool,
 }
 
 impl Process {
-    /// Starts a server with these settings, and without the environment of the test.
+    /// Starts a server of the program under test with these settings.
     pub fn start(env: &[(String, String)], log: &Path) -> Self {
-        Self::start_by(Command::new(env!("CARGO_BIN_EXE_bellwether")), env, log)
+        Self::spawn(serve(Command::new(crate::program()), env), log).expect("the binary under test starts")
     }
 
-    /// Starts a server that may open only this many files.
-    pub fn start_with_few_files(files: u64, env: &[(String, String)], log: &Path) -> Self {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
-        shell.arg(env!("CARGO_BIN_EXE_bellwether"));
-        Self::start_by(shell, env, log)
+    /// Starts any command, which appends to this log.
+    pub fn spawn(mut command: Command, log: &Path) -> Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(log).context("a server's log")?;
+        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn();
+        let child = child.with_context(|| format!("starting {}", command.get_program().display()))?;
+        Ok(Self { child, log: log.to_owned(), paused: false })
     }
 
-    pub fn start_by(mut command: Command, env: &[(String, String)], log: &Path) -> Self {
-        let env = env.iter().map(|(name, value)| (format!("BELLWETHER_{name}"), value));
-        command.arg("serve").env_clear().envs(env);
-        Self::spawn(command, log)
-    }
-
-    /// Starts any command, which writes to this log.
-    pub fn spawn(mut command: Command, log: &Path) -> Self {
-        let open = || -> std::io::Result<(File, File)> {
-            let file = OpenOptions::new().create(true).append(true).open(log)?;
-            Ok((file.try_clone()?, file))
-        };
-        let (out, err) = open().expect("a log file in the test's own directory");
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn();
-        let child = child.expect("the binary under test starts");
-        Self { child, log: log.to_owned(), paused: false }
-    }
-
-    pub fn signal(&mut self, signal: Signal) {
+    /// Sends a signal without waiting for its effect.
+    pub fn signal(&mut self, signal: Signal) -> io::Result<()> {
         match signal {
             Signal::STOP => self.paused = true,
             Signal::CONT => self.paused = false,
             _ => {}
         }
-        // The process may have ended by itself, which the checks of the test will notice.
-        let _ = kill_process(Pid::from_child(&self.child), signal);
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
     }
 
     pub fn id(&self) -> u32 {
@@ -68,18 +53,19 @@ impl Process {
         self.child.try_wait().expect("waiting for an own child")
     }
 
-    /// Waits until the process ends by itself.
-    pub async fn wait(&mut self, deadline: Duration) -> ExitStatus {
-        eventually(deadline, || {
-            let exited = self.exited().ok_or_else(|| "the process still runs".to_owned());
-            async move { exited }
-        })
-        .await
+    /// Waits until the process ends by itself, however long that takes.
+    pub(crate) async fn end(&mut self) -> ExitStatus {
+        loop {
+            match self.exited() {
+                Some(status) => return status,
+                None => tokio::time::sleep(END_POLL).await,
+            }
+        }
     }
 
-    pub fn kill9(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    /// Waits until the process ends by itself. Panics at the deadline.
+    pub async fn wait(&mut self, deadline: Duration) -> ExitStatus {
+        tokio::time::timeout(deadline, self.end()).await.expect("the process ends in time")
     }
 
     /// The last lines of the log, which all processes of the node share.
@@ -90,11 +76,21 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.kill9();
+        // These calls fail if the process has ended by itself.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
-pub fn tail(log: &Path) -> String {
+/// Completes a command to `bellwether serve`. It does not inherit the caller's environment, so every other
+/// setting has its default.
+pub(crate) fn serve(mut command: Command, env: &[(String, String)]) -> Command {
+    let env = env.iter().map(|(name, value)| (format!("BELLWETHER_{name}"), value));
+    command.arg("serve").env_clear().envs(env);
+    command
+}
+
+pub(crate) fn tail(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().collect();

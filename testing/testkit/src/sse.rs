@@ -1,16 +1,10 @@
 //! A client for streams of server-sent events.
 
-use std::net::SocketAddr;
-
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
-use super::PATIENCE;
+use crate::{PATIENCE, Reply, Request, Session};
 
 /// One event, as a browser shows it to a page.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,7 +16,8 @@ pub struct Event {
 /// An open stream.
 pub struct Events {
     body: Incoming,
-    driver: JoinHandle<Result<(), hyper::Error>>,
+    /// Closes the connection when it is dropped.
+    _session: Session,
     /// The text that has arrived, from the beginning of the next event.
     text: String,
     /// The last id, with which another stream can go on.
@@ -34,24 +29,17 @@ impl Events {
     /// there was no answer.
     pub async fn open(port: u16, target: &str, cursor: Option<u64>) -> Result<Self, String> {
         let opening = async {
-            let stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await;
-            let stream = TokioIo::new(stream.map_err(|error| error.to_string())?);
-            let shaken = hyper::client::conn::http1::handshake(stream).await;
-            let (mut sender, connection) = shaken.map_err(|error| error.to_string())?;
-            let driver = tokio::spawn(connection);
-            let mut request = http::Request::get(target).header("host", "127.0.0.1");
+            let mut request = Request::get(target);
             if let Some(cursor) = cursor {
                 request = request.header("last-event-id", cursor.to_string());
             }
-            let request = request.body(Empty::<Bytes>::new()).expect("a valid request");
-            let reply = sender.send_request(request).await.map_err(|error| error.to_string())?;
-            let (head, body) = reply.into_parts();
-            if !head.status.is_success() {
-                let text = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-                return Err(String::from_utf8_lossy(&text).into_owned());
+            let mut session = Session::open(port, None).await.map_err(|error| error.to_string())?;
+            let response = session.begin(request).await.map_err(|error| error.to_string())?;
+            if !response.status().is_success() {
+                return Err(Reply::read(response).await.map(|reply| reply.text()).unwrap_or_default());
             }
-            assert_eq!(head.headers["content-type"], "text/event-stream");
-            Ok(Self { body, driver, text: String::new(), cursor })
+            assert_eq!(response.headers()["content-type"], "text/event-stream");
+            Ok(Self { body: response.into_body(), _session: session, text: String::new(), cursor })
         };
         tokio::time::timeout(PATIENCE, opening).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
     }
@@ -106,11 +94,5 @@ impl Events {
             }
         }
         None
-    }
-}
-
-impl Drop for Events {
-    fn drop(&mut self) {
-        self.driver.abort();
     }
 }

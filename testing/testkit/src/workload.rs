@@ -2,7 +2,11 @@
 //!
 //! Every client uses random nodes and lets them forward its requests. The clients use one set of keys after
 //! another, so that the checker can decide the history of each key quickly.
+//!
+//! [`Workload`] drives real processes. The simulation's clients have more operations, and share [`Turns`],
+//! [`request`] and [`outcome`] with it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,11 +14,10 @@ use std::time::Duration;
 use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, check};
 use tokio::task::JoinHandle;
 
-use super::http::{Failure, Reply, Request};
-use super::{Cluster, Rng, eventually};
+use crate::{Cluster, Failure, PATIENCE, Reply, Request, Rng, eventually};
 
 /// The number of keys in use at one time. There are few, so that clients compete for them.
-const KEYS_AT_ONCE: u64 = 4;
+pub const KEYS_AT_ONCE: u64 = 4;
 /// The number of operations before the clients move to the next keys.
 const OPS_A_WINDOW: u64 = KEYS_AT_ONCE * 200;
 /// The pause between two operations of one client, which leaves the two cores time for the servers.
@@ -23,6 +26,39 @@ const PAUSE: Duration = Duration::from_millis(10);
 const DEADLINE: &str = "2s";
 /// Ends calls to nodes that do not answer at all.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Numbers the operations of all clients. The number of an operation, its turn, selects the keys that it may
+/// use, and is also the value that it writes, so every value is written only once.
+pub struct Turns {
+    /// The number of operations before the clients move to the next keys.
+    window: u64,
+    issued: AtomicU64,
+}
+
+impl Turns {
+    pub fn new(window: u64) -> Self {
+        Self { window, issued: AtomicU64::new(0) }
+    }
+
+    pub fn take(&self) -> u64 {
+        self.issued.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub fn issued(&self) -> u64 {
+        self.issued.load(Ordering::Relaxed)
+    }
+
+    /// The numbers of the keys that are in use at this turn.
+    pub fn keys_at(&self, turn: u64) -> Range<u64> {
+        let first = turn / self.window * KEYS_AT_ONCE;
+        first..first + KEYS_AT_ONCE
+    }
+
+    /// The numbers of all keys that clients may have written so far.
+    pub fn keys(&self) -> Range<u64> {
+        0..self.keys_at(self.issued()).end
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -41,7 +77,7 @@ struct Recording {
     cluster: Arc<Cluster>,
     recorder: Recorder,
     stop: AtomicBool,
-    issued: AtomicU64,
+    turns: Turns,
     acknowledged: AtomicU64,
 }
 
@@ -51,7 +87,7 @@ impl Workload {
             cluster: cluster.clone(),
             recorder: Recorder::new(),
             stop: AtomicBool::new(false),
-            issued: AtomicU64::new(0),
+            turns: Turns::new(OPS_A_WINDOW),
             acknowledged: AtomicU64::new(0),
         });
         let client = |id| {
@@ -70,7 +106,7 @@ impl Workload {
     /// Waits for this many further acknowledged writes, which shows that the cluster serves clients.
     pub async fn wait_progress(&self, writes: u64) {
         let goal = self.acknowledged() + writes;
-        eventually(super::PATIENCE, || async {
+        eventually(PATIENCE, || async {
             let now = self.acknowledged();
             if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes acknowledged")) }
         })
@@ -83,9 +119,8 @@ impl Workload {
         for client in self.clients {
             client.await.expect("a client of the workload panicked");
         }
-        let windows = self.recording.issued.load(Ordering::Relaxed) / OPS_A_WINDOW + 1;
-        for key in 0..windows * KEYS_AT_ONCE {
-            eventually(super::PATIENCE, || self.recording.final_read(key)).await;
+        for key in self.recording.turns.keys() {
+            eventually(PATIENCE, || self.recording.final_read(key)).await;
         }
         let history = self.recording.recorder.history();
         assert!(self.recording.acknowledged.load(Ordering::Relaxed) > 0, "no write ever succeeded");
@@ -98,9 +133,8 @@ impl Recording {
     async fn client(self: Arc<Self>, id: u32, mut rng: Rng) {
         let mut last_seen = 0;
         while !self.stop.load(Ordering::Relaxed) {
-            let turn = self.issued.fetch_add(1, Ordering::Relaxed);
-            let key = turn / OPS_A_WINDOW * KEYS_AT_ONCE + rng.next() % KEYS_AT_ONCE;
-            // The turn is unique, so every value is written only once.
+            let turn = self.turns.take();
+            let key = self.turns.keys_at(turn).start + rng.next() % KEYS_AT_ONCE;
             let action = match rng.below(10) {
                 0..4 => Action::Get,
                 4..7 => Action::put(turn),
@@ -121,7 +155,8 @@ impl Recording {
     /// Returns the outcome, and a note with the answer and the node.
     async fn call(&self, client: u32, node: usize, key: &str, action: Action) -> (Outcome, String) {
         let op = self.recorder.begin(client, key, action);
-        let reply = self.cluster.send(node, request(key, action)).await;
+        let request = request(Call::new(key, action, DEADLINE)).timeout(CLIENT_TIMEOUT);
+        let reply = self.cluster.send(node, request).await;
         let outcome = outcome(action, &reply);
         let told = match &reply {
             Ok(reply) if reply.status == 503 => format!("{}, {}", self.cluster.name(node), reply.text()),
@@ -144,24 +179,23 @@ impl Recording {
     }
 }
 
-fn key_name(key: u64) -> String {
+pub fn key_name(key: u64) -> String {
     format!("register-{key}")
 }
 
-fn request(key: &str, action: Action) -> Request {
-    let call = Call::new(key, action, DEADLINE);
-    let request = Request::new(call.method, call.target).body(call.body).timeout(CLIENT_TIMEOUT);
+pub fn request(call: Call) -> Request {
+    let request = Request::new(call.method, call.target).body(call.body);
     match call.header {
         Some((name, value)) => request.header(name, value),
         None => request,
     }
 }
 
-fn outcome(action: Action, reply: &Result<Reply, Failure>) -> Outcome {
+/// The outcome of a call. Panics on an answer that no client of this API should have to understand.
+pub fn outcome(action: Action, reply: &Result<Reply, Failure>) -> Outcome {
     match reply {
         Ok(reply) => {
-            let body = serde_json::from_slice(&reply.body).unwrap_or_default();
-            bellwether_check::outcome(action, reply.status.as_u16(), reply.etag(), &body)
+            bellwether_check::outcome(action, reply.status.as_u16(), reply.etag(), &reply.json_or_null())
                 .unwrap_or_else(|why| panic!("{why}"))
         }
         Err(failure) => failure.outcome(),

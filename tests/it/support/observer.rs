@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::http::Request;
+use super::Request;
 
 /// Shorter than an election (150 ms), so that no leader is missed for long.
 const INTERVAL: Duration = Duration::from_millis(25);

@@ -12,11 +12,11 @@ use anyhow::{Context, Result, ensure};
 use bellwether_load::target::Freshness;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::{self as load, Distribution, Extent, Load, Workload};
+use bellwether_testkit::{Cluster, NODES, etcd_version};
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::{Compare, FEW_CONNECTIONS, accepted, returns, round};
-use crate::cluster::{self, Cluster, NODES};
 use crate::number::count;
 use crate::probe::disk::allocated_bytes;
 use crate::probe::machine::Machine;
@@ -98,19 +98,18 @@ pub async fn run(compare: &Compare) -> Result<Growth> {
     };
     ensure!(sizes.is_sorted() && sizes[0] > 0, "--sizes must grow");
     let plan = GrowthPlan::new(compare.quick, sizes);
-    let settings = BELLWETHER_KEEPS.map(|(name, value)| (name, value.to_owned()));
     let dir = compare.dir.join("growth");
-    let etcd_version = cluster::etcd::version(&compare.etcd)?;
-    let ours = cluster::bellwether::cluster_with(&compare.bellwether, &dir, &settings, None)?;
+    let etcd_version = etcd_version(&compare.etcd)?;
+    let ours = Cluster::bellwether(&compare.bellwether, &dir, &BELLWETHER_KEEPS)?;
     let bellwether = grow(ours, &plan, "bellwether").await.context("bellwether")?;
-    let theirs = cluster::etcd::cluster_of(NODES, &compare.etcd, &dir, &[ETCD_QUOTA], None)?;
+    let theirs = Cluster::etcd(&compare.etcd, &dir, NODES, &[ETCD_QUOTA])?;
     let etcd = grow(theirs, &plan, "etcd").await.context("etcd")?;
     Ok(Growth { plan, machine: Machine::here(), etcd_version, bellwether, etcd })
 }
 
-async fn grow(mut cluster: Cluster, plan: &GrowthPlan, name: &str) -> Result<Vec<Measured>> {
+async fn grow(cluster: Cluster, plan: &GrowthPlan, name: &str) -> Result<Vec<Measured>> {
     let target = EtcdTarget::new(&cluster.urls(), Some(FEW_CONNECTIONS))?;
-    accepted::start(&mut cluster, &target).await?;
+    accepted::start(&cluster, &target).await?;
     let (mut results, mut keys) = (Vec::new(), 0);
     for size in &plan.sizes {
         eprintln!("{name}: up to {} revisions", count(size.revisions));
@@ -120,7 +119,7 @@ async fn grow(mut cluster: Cluster, plan: &GrowthPlan, name: &str) -> Result<Vec
         }
         write_upto(&target, plan, size).await?;
         sleep(AFTER_FILL).await;
-        let measured = measure(&mut cluster, &target, plan, size).await?;
+        let measured = measure(&cluster, &target, plan, size).await?;
         eprintln!("{name}: {}", serde_json::to_string(&measured)?);
         results.push(measured);
         cluster.check()?;
@@ -161,15 +160,10 @@ impl GrowthPlan {
     }
 }
 
-async fn measure(
-    cluster: &mut Cluster,
-    target: &EtcdTarget,
-    plan: &GrowthPlan,
-    size: &Size,
-) -> Result<Measured> {
+async fn measure(cluster: &Cluster, target: &EtcdTarget, plan: &GrowthPlan, size: &Size) -> Result<Measured> {
     let revisions = target.revision().await?;
     let memory_mib = round::memory_mib(cluster)?;
-    let disk = cluster.data_dirs().map(allocated_bytes).collect::<Result<Vec<_>>>()?;
+    let disk = (0..NODES).map(|node| allocated_bytes(&cluster.data_dir(node))).collect::<Result<Vec<_>>>()?;
     let disk_bytes = disk.into_iter().max().context("no data")?;
     let mut rates = Vec::new();
     for workload in [Workload::Get, Workload::Put] {

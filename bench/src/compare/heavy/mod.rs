@@ -21,11 +21,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Address, Target};
+use bellwether_testkit::{Cluster, NODES, etcd_version};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Compare, accepted};
-use crate::cluster::{self, Cluster};
 use crate::probe::machine::Machine;
 
 use cases::Case;
@@ -66,7 +66,7 @@ struct Measured {
 }
 
 pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
-    let etcd_version = cluster::etcd::version(&compare.etcd)?;
+    let etcd_version = etcd_version(&compare.etcd)?;
     let chosen = |case: &Case| compare.only.as_ref().is_none_or(|word| case.title().contains(word));
     let cases: Vec<Case> = Case::all(compare.quick).filter(chosen).collect();
     ensure!(!cases.is_empty(), "no row has the text of --only in its name");
@@ -74,11 +74,11 @@ pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
     let mut rows = Vec::new();
     for case in cases {
         let title = case.title();
-        let ours = cluster::bellwether::cluster(&compare.bellwether, &dir)?;
+        let ours = Cluster::bellwether(&compare.bellwether, &dir, &[])?;
         let bellwether = found(ours, case, &format!("bellwether: {title}")).await;
         let mut etcd = None;
         if case.is_etcds() {
-            let theirs = cluster::etcd::cluster(&compare.etcd, &dir)?;
+            let theirs = Cluster::etcd(&compare.etcd, &dir, NODES, &[])?;
             etcd = Some(found(theirs, case, &format!("etcd: {title}")).await);
         }
         rows.push(Row { title, bellwether, etcd });
@@ -93,9 +93,9 @@ async fn found(cluster: Cluster, case: Case, title: &str) -> Found {
     found
 }
 
-async fn measure(mut cluster: Cluster, case: Case) -> Result<Measured> {
+async fn measure(cluster: Cluster, case: Case) -> Result<Measured> {
     let target = EtcdTarget::new(&cluster.urls(), None)?;
-    accepted::start(&mut cluster, &target).await?;
+    accepted::start(&cluster, &target).await?;
     let filled = fill::run(&leader_first(&cluster, &target).await?[0], &case).await?;
     sleep(REST).await;
     let nodes = leader_first(&cluster, &target).await?;

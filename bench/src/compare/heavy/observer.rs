@@ -17,6 +17,7 @@ use bellwether_load::probe::process::resident_bytes;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::{Address, Driver};
+use bellwether_testkit::Cluster;
 use bytes::Bytes;
 use serde::Serialize;
 use tokio::runtime;
@@ -24,7 +25,6 @@ use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use crate::cluster::Cluster;
 use crate::compare::outages::Accepted;
 
 /// The time between two writes.

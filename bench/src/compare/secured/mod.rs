@@ -13,6 +13,7 @@ use anyhow::{Context, Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::Link;
 use bellwether_load::target::{Access, Address};
+use bellwether_testkit::{Certs, Cluster, NODES, etcd_version};
 use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use super::loads::Party;
 use super::samples::{Connections, Samples};
 use super::{Compare, FEW_CONNECTIONS, FILL_CLIENTS, Plan, accepted, spread};
-use crate::cluster::{self, Certificates, Cluster};
 use crate::probe::machine::Machine;
 
 use guesses::Guessed;
@@ -89,20 +89,21 @@ fn plan(compare: &Compare) -> Plan {
 
 pub async fn run(compare: &Compare) -> Result<Security> {
     let plan = plan(compare);
-    let etcd_version = cluster::etcd::version(&compare.etcd)?;
+    let etcd_version = etcd_version(&compare.etcd)?;
     let dir = compare.dir.join("secured");
-    let certificates = Certificates::make(&compare.bellwether, &dir.join("certificates"), &[], false)?;
+    let certs = Certs::create(&compare.bellwether, &dir.join("certificates"), &[])?;
     let mut sides = Vec::new();
     for guard in GUARDS {
-        let certificates = (guard == Guard::Tls).then_some(&certificates);
         let at = |system: &str| dir.join(format!("{system}-{guard:?}"));
-        let ours =
-            cluster::bellwether::cluster_with(&compare.bellwether, &at("bellwether"), &[], certificates)?;
-        let theirs =
-            cluster::etcd::cluster_of(cluster::NODES, &compare.etcd, &at("etcd"), &[], certificates)?;
-        for (system, cluster) in [("Bellwether", ours), ("etcd", theirs)] {
+        let ours = Cluster::bellwether(&compare.bellwether, &at("bellwether"), &[])?;
+        let theirs = Cluster::etcd(&compare.etcd, &at("etcd"), NODES, &[])?;
+        for (system, mut cluster) in [("Bellwether", ours), ("etcd", theirs)] {
             let title = format!("{system} {}", guard.name());
-            let access = certificates.map_or(Ok(Access::default()), |made| made.access(None))?;
+            let mut access = Access::default();
+            if guard == Guard::Tls {
+                cluster = cluster.with_tls(certs.clone(), None);
+                access.tls = Some(certs.config("ca.crt", None)?.into());
+            }
             sides.push(Secured::start(title.clone(), guard, cluster, access, &plan).await.context(title)?);
         }
     }
@@ -146,13 +147,13 @@ impl Secured {
     async fn start(
         title: String,
         guard: Guard,
-        mut cluster: Cluster,
+        cluster: Cluster,
         mut access: Access,
         plan: &Plan,
     ) -> Result<Self> {
         let nodes = Address::parse_all_for(&cluster.urls(), &access)?;
         let target = EtcdTarget::of(nodes.clone(), Some(FEW_CONNECTIONS));
-        accepted::start(&mut cluster, &target).await?;
+        accepted::start(&cluster, &target).await?;
         bellwether_load::fill(&target, plan.keys, plan.value_bytes, FILL_CLIENTS).await?;
         if guard == Guard::Users {
             access.token = Some(log_in(&nodes[0]).await?.parse()?);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use bellwether_bench::cluster::Cluster;
+use bellwether_testkit::Cluster;
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -102,7 +102,7 @@ impl Stage {
         let mut verdict = self.pair.run(sequence).await?;
         for _ in 1..TRIES {
             let Verdict::Disturbed(why) = &verdict else { break };
-            self.clusters.iter_mut().try_for_each(Cluster::check).with_context(|| format!("after {why}"))?;
+            self.clusters.iter().try_for_each(Cluster::check).with_context(|| format!("after {why}"))?;
             eprintln!("seed {} is played again: {why}", sequence.seed);
             tokio::time::sleep(PAUSE).await;
             verdict = self.pair.run(sequence).await?;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use bellwether_bench::cluster::Cluster;
+use bellwether_testkit::Cluster;
 
 use self::actor::Actor;
 use self::script::{ShellLine, steps};

@@ -1,16 +1,15 @@
 //! etcd with its defaults. Only names, addresses and the directory are set.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::certificates::{Certificates, scheme};
-use super::{Cluster, NODES, Spec, empty, ports};
+use super::{Cluster, node_name};
+use crate::{empty_dir, free_ports};
 
 /// The version that the program reports, such as 3.7.3.
-pub fn version(program: &Path) -> Result<String> {
+pub fn etcd_version(program: &Path) -> Result<String> {
     let output = Command::new(program).arg("--version").output();
     let output = output.with_context(|| format!("starting {}", program.display()))?;
     let said = String::from_utf8_lossy(&output.stdout);
@@ -18,57 +17,39 @@ pub fn version(program: &Path) -> Result<String> {
     Ok(version.with_context(|| format!("{} --version names none", program.display()))?.to_owned())
 }
 
-/// A cluster of three members that have not started yet.
-pub fn cluster(program: &Path, dir: &Path) -> Result<Cluster> {
-    cluster_of(NODES, program, dir, &[], None)
+/// The parts of the members' command lines that Bellwether's nodes do not have.
+pub(super) struct Flags {
+    peer_ports: Vec<u16>,
+    more: Vec<String>,
 }
 
-/// A cluster with this number of members and these additional flags. With certificates, it uses TLS.
-pub fn cluster_of(
-    members: usize,
-    program: &Path,
-    dir: &Path,
-    flags: &[&str],
-    certificates: Option<&Certificates>,
-) -> Result<Cluster> {
-    empty(dir)?;
-    let ports = ports::free(2 * members)?;
-    let (client, peer) = ports.split_at(members);
-    let url = |port: u16| format!("{}://127.0.0.1:{port}", scheme(certificates));
-    let name = |index: usize| format!("etcd-{}", index + 1);
-    let initial: Vec<String> =
-        (0..members).map(|index| format!("{}={}", name(index), url(peer[index]))).collect();
-    let spec = |index: usize| {
-        let data = dir.join(name(index));
-        let (clients, peers) = (url(client[index]), url(peer[index]));
-        let mut args: Vec<OsString> = vec![
-            "--name".into(),
-            name(index).into(),
-            "--data-dir".into(),
-            data.clone().into(),
-            "--listen-client-urls".into(),
-            clients.clone().into(),
-            "--advertise-client-urls".into(),
-            clients.clone().into(),
-            "--listen-peer-urls".into(),
-            peers.clone().into(),
-            "--initial-advertise-peer-urls".into(),
-            peers.into(),
-            "--initial-cluster".into(),
-            initial.join(",").into(),
-        ];
-        args.extend(flags.iter().map(OsString::from));
-        for (flag, file) in certificates.iter().flat_map(|certificates| certificates.flags(index)) {
-            args.extend([format!("--{flag}").into(), file.into()]);
+impl Cluster {
+    /// Prepares this number of etcd's members in `dir`, with these additional flags.
+    pub fn etcd(program: &Path, dir: &Path, members: usize, flags: &[&str]) -> Result<Self> {
+        let names = (1..=members).map(|number| format!("etcd-{number}")).collect();
+        let mut cluster = Self::prepare(program.to_owned(), empty_dir(dir)?, names, &[]);
+        let more = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        cluster.etcd = Some(Flags { peer_ports: free_ports(members.try_into()?), more });
+        Ok(cluster)
+    }
+
+    pub(super) fn etcd_command(&self, i: usize, flags: &Flags) -> Command {
+        let peer_url = |j: usize| self.url_at(flags.peer_ports[j]);
+        let initial: Vec<_> = (0..self.len()).map(|j| format!("{}={}", self.name(j), peer_url(j))).collect();
+        let mut command = Command::new(&self.program);
+        command.env_clear().args(["--name", self.name(i), "--data-dir"]).arg(self.data_dir(i));
+        command.args(["--listen-client-urls", &self.url(i), "--advertise-client-urls", &self.url(i)]);
+        command.args(["--listen-peer-urls", &peer_url(i), "--initial-advertise-peer-urls", &peer_url(i)]);
+        command.args(["--initial-cluster", &initial.join(",")]).args(&flags.more);
+
+        if let Some((certs, _)) = &self.tls {
+            for (setting, value) in certs.env_of(&node_name(i)) {
+                command.arg(format!("--{}={value}", setting.to_lowercase().replace('_', "-")));
+            }
+            command.arg("--peer-client-cert-auth");
         }
-        if let Some(certificates) = certificates {
-            args.push("--peer-client-cert-auth".into());
-            args.extend(certificates.asks_clients.then(|| "--client-cert-auth".into()));
-        }
-        let log = dir.join(format!("{}.log", name(index)));
-        Spec { program: program.to_owned(), args, env: vec![], log, data, url: clients }
-    };
-    Ok(Cluster::new(dir, (0..members).map(spec).collect()))
+        command
+    }
 }
 
 #[cfg(test)]
@@ -77,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_program_that_is_not_etcd_has_no_version() {
-        let error = version(Path::new("/bin/echo")).expect_err("it names none");
+        let error = etcd_version(Path::new("/bin/echo")).expect_err("it names none");
         assert!(error.to_string().contains("/bin/echo --version"), "{error}");
     }
 }

@@ -1,20 +1,33 @@
-//! A cluster of real processes on this machine, which end when it is dropped.
+//! A cluster of real processes on this machine, of Bellwether or of [`etcd`].
+//!
+//! A [`Cluster`] owns its processes and its directory. When it is dropped, the processes are killed and the
+//! data is deleted. This file starts and signals processes, and returns errors, because a benchmark's release
+//! build would abort on a panic and leave its servers running. The methods in [`checked`] are for tests: they
+//! wait for the effect of each step, and panic if it does not come.
+
+mod checked;
+mod etcd;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard};
-use std::time::Duration;
 
+use anyhow::{Context, Result, bail};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
-use serde_json::Value;
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
 
-use super::certs::Certs;
-use super::http::{Failure, Reply, Request};
-use super::process::{Process, tail};
-use super::{PATIENCE, eventually, free_ports};
+use crate::process::{Process, serve, tail};
+use crate::{Certs, empty_dir, free_ports, program, temporary_dir};
+
+pub use etcd::etcd_version;
+
+/// The usual number of nodes: the smallest cluster that tolerates the loss of a node.
+pub const NODES: usize = 3;
+/// The setting of tests. Other tests and a compiler may run on the same machine, and a stall must not look
+/// like a lost leader. Tests of failover do not measure time.
+const LONG_ELECTION_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "1000");
 
 struct Node {
     name: String,
@@ -24,7 +37,11 @@ struct Node {
 
 /// The nodes are numbered from 0, so `node-1` is number 0.
 pub struct Cluster {
+    /// Declared before `dir`, so that the processes end before their data is deleted.
     nodes: Vec<Node>,
+    program: PathBuf,
+    /// Set if the program is etcd.
+    etcd: Option<etcd::Flags>,
     /// Settings that all nodes share, in addition to those with their names and addresses.
     env: Vec<(String, String)>,
     /// The limit of open files for each process, if the test sets one.
@@ -35,25 +52,23 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Prepares directories and ports without starting a node.
+    /// Prepares a test's cluster of the program under test, without starting a node.
     pub fn new(size: usize, env: &[(&str, &str)]) -> Self {
-        let count = size.try_into().expect("a small cluster");
-        let nodes = free_ports(count).into_iter().enumerate();
-        let nodes = nodes
-            .map(|(i, port)| Node {
-                name: format!("node-{}", i + 1),
-                port: port.into(),
-                process: Mutex::new(None),
-            })
-            .collect();
+        let env = [&[LONG_ELECTION_TIMEOUT], env].concat();
+        Self::prepare(program(), temporary_dir(), (0..size).map(node_name).collect(), &env)
+    }
+
+    /// Prepares three nodes of this program in `dir`, with their defaults except for `env`.
+    pub fn bellwether(program: &Path, dir: &Path, env: &[(&str, &str)]) -> Result<Self> {
+        Ok(Self::prepare(program.to_owned(), empty_dir(dir)?, (0..NODES).map(node_name).collect(), env))
+    }
+
+    fn prepare(program: PathBuf, dir: TempDir, names: Vec<String>, env: &[(&str, &str)]) -> Self {
+        let ports = free_ports(names.len().try_into().expect("a small cluster"));
+        let node = |(name, port): (String, u16)| Node { name, port: port.into(), process: Mutex::new(None) };
+        let nodes = names.into_iter().zip(ports).map(node).collect();
         let env = env.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Self {
-            nodes,
-            env,
-            max_files: None,
-            tls: None,
-            dir: tempfile::tempdir().expect("a temporary directory"),
-        }
+        Self { nodes, program, etcd: None, env, max_files: None, tls: None, dir }
     }
 
     /// Limits the open files of each process.
@@ -73,14 +88,7 @@ impl Cluster {
         &self.tls.as_ref().expect("a cluster that speaks TLS").0
     }
 
-    /// Starts a cluster, and waits until all nodes know the leader.
-    pub async fn started(size: usize, env: &[(&str, &str)]) -> Self {
-        let cluster = Self::new(size, env);
-        cluster.start_all().await;
-        cluster.wait_leader().await;
-        cluster
-    }
-
+    #[expect(clippy::len_without_is_empty, reason = "a cluster is never empty")]
     pub fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -98,6 +106,11 @@ impl Cluster {
         self.process(i).as_ref().expect("a started node").id()
     }
 
+    /// The process ids of all started nodes.
+    pub fn pids(&self) -> Vec<u32> {
+        (0..self.len()).filter_map(|i| self.process(i).as_ref().map(Process::id)).collect()
+    }
+
     /// Gives a stopped node another port. The node uses it from its next start on, and the other nodes find
     /// it in their `PEERS` when they start again.
     pub fn move_to_another_port(&self, i: usize) {
@@ -110,8 +123,16 @@ impl Cluster {
     }
 
     pub fn url(&self, i: usize) -> String {
+        self.url_at(self.port(i))
+    }
+
+    pub fn urls(&self) -> Vec<String> {
+        (0..self.len()).map(|i| self.url(i)).collect()
+    }
+
+    fn url_at(&self, port: u16) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://127.0.0.1:{}", self.port(i))
+        format!("{scheme}://127.0.0.1:{port}")
     }
 
     pub fn data_dir(&self, i: usize) -> PathBuf {
@@ -120,12 +141,6 @@ impl Cluster {
 
     pub fn log_path(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.log"))
-    }
-
-    /// Whether the node's log contains this text.
-    pub fn told(&self, i: usize, what: &str) -> bool {
-        let log = std::fs::read_to_string(self.log_path(self.name(i)));
-        log.expect("a started node has a log").contains(what)
     }
 
     /// The environment of one node, as in the course chapter. A test may change it before it starts a node.
@@ -137,9 +152,6 @@ impl Cluster {
             ("PEERS", peers.join(",")),
             ("DATA_DIR", self.data_dir(i).display().to_string()),
             ("LISTEN", "127.0.0.1".to_owned()),
-            // Other tests and a compiler may run on the same machine, and a stall must not look like a lost
-            // leader. Tests of failover do not measure time.
-            ("ELECTION_TIMEOUT_MS", "1000".to_owned()),
         ];
         let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
         let tls = self.tls.iter().flat_map(|(certs, _)| certs.env_of(self.name(i)));
@@ -160,220 +172,72 @@ impl Cluster {
         env
     }
 
-    pub async fn start_all(&self) {
-        for i in 0..self.len() {
-            self.start(i).await;
-        }
+    pub fn launch_all(&self) -> Result<()> {
+        (0..self.len()).try_for_each(|i| self.launch(i))
     }
 
-    /// Starts a node and waits until it answers.
-    pub async fn start(&self, i: usize) {
-        self.start_with(i, &self.env_of(i)).await;
+    /// Starts the process of a node, for the first time or again, without waiting for an answer.
+    pub fn launch(&self, i: usize) -> Result<()> {
+        let command = match &self.etcd {
+            Some(flags) => self.etcd_command(i, flags),
+            None => self.command(&self.program, &self.env_of(i)),
+        };
+        self.launch_by(i, command)
     }
 
-    /// Starts a node with the program of another version.
-    pub async fn start_version(&self, i: usize, program: &Path) {
-        let (env, log) = (self.env_of(i), self.log_path(self.name(i)));
-        *self.process(i) = Some(Process::start_by(Command::new(program), &env, &log));
-        self.wait_answer(i).await;
+    fn command(&self, program: &Path, env: &[(String, String)]) -> Command {
+        let Some(files) = self.max_files else { return serve(Command::new(program), env) };
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]).arg(program);
+        serve(shell, env)
     }
 
-    /// Starts a node without waiting for an answer.
-    pub fn spawn(&self, i: usize) {
-        self.spawn_with(i, &self.env_of(i));
+    fn launch_by(&self, i: usize, command: Command) -> Result<()> {
+        // An earlier process would still hold the port and the directory.
+        self.kill9(i);
+        *self.process(i) = Some(Process::spawn(command, &self.log_path(self.name(i)))?);
+        Ok(())
     }
 
-    pub fn spawn_with(&self, i: usize, env: &[(String, String)]) {
-        *self.process(i) = Some(Process::start(env, &self.log_path(self.name(i))));
-    }
-
-    pub async fn start_with(&self, i: usize, env: &[(String, String)]) {
-        let log = self.log_path(self.name(i));
-        *self.process(i) = Some(match self.max_files {
-            None => Process::start(env, &log),
-            Some(files) => Process::start_with_few_files(files, env, &log),
-        });
-        self.wait_answer(i).await;
-    }
-
-    /// Waits until a started node answers. Panics if the node has ended.
-    pub async fn wait_answer(&self, i: usize) {
-        eventually(PATIENCE, || async {
-            if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
-                panic!("{} ended with {status}:\n{}", self.name(i), tail(&self.log_path(self.name(i))));
-            }
-            self.has_opened(i).await
-        })
-        .await;
-    }
-
-    /// Fails until the node has read its data. Health checks succeed before that.
-    async fn has_opened(&self, i: usize) -> Result<(), String> {
-        let answer = self.send(i, Request::get("/status")).await;
-        let reply = answer.map_err(|error| format!("{} does not answer: {error}", self.name(i)))?;
-        if reply.text().contains("still reads its data") { Err(reply.text()) } else { Ok(()) }
-    }
-
-    /// Starts a node that may refuse to run. Returns its exit code if it has ended.
-    pub async fn try_start(&self, i: usize) -> Result<(), Option<i32>> {
-        self.try_start_with(i, &self.env_of(i)).await
-    }
-
-    pub async fn try_start_with(&self, i: usize, env: &[(String, String)]) -> Result<(), Option<i32>> {
-        let process = Process::start(env, &self.log_path(self.name(i)));
-        *self.process(i) = Some(process);
-        eventually(PATIENCE, || async {
-            if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
-                return Ok(Err(status.code()));
-            }
-            self.has_opened(i).await.map(Ok)
-        })
-        .await
-    }
-
+    /// Kills a node, and waits for its end.
     pub fn kill9(&self, i: usize) {
-        if let Some(mut process) = self.process(i).take() {
-            process.kill9();
-        }
+        *self.process(i) = None;
     }
 
-    /// Sends SIGTERM to the node. [`Cluster::wait_exit`] waits for its end.
-    pub fn term(&self, i: usize) {
-        self.signal(i, Signal::TERM);
+    /// Sends a signal to a node without waiting for its effect.
+    pub fn signal(&self, i: usize, signal: Signal) -> Result<()> {
+        let mut process = self.process(i);
+        let process = process.as_mut().context("the server to signal doesn't run")?;
+        process.signal(signal).context("signalling a server")
     }
 
-    pub fn pause(&self, i: usize) {
-        self.signal(i, Signal::STOP);
-        // The signal stops each thread when it next returns from the kernel.
-        while !is_stopped(self.pid(i)) {
-            std::thread::yield_now();
-        }
-    }
-
-    pub fn resume(&self, i: usize) {
-        self.signal(i, Signal::CONT);
-    }
-
-    /// Waits until a node ends by itself, and returns its exit code.
-    pub async fn wait_exit(&self, i: usize) -> Option<i32> {
+    /// Waits for the end of a node after a signal, however long that takes.
+    pub async fn wait_end(&self, i: usize) {
         let process = self.process(i).take();
-        process.expect("a started node").wait(PATIENCE).await.code()
+        if let Some(mut process) = process {
+            process.end().await;
+        }
     }
 
-    /// Deletes the directory of a stopped node.
-    pub fn wipe(&self, i: usize) {
-        assert!(!self.runs(i), "{} must be stopped first", self.name(i));
-        std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
-    }
-
+    /// Whether the process of a node exists and is not paused.
     pub fn runs(&self, i: usize) -> bool {
         self.process(i).as_mut().is_some_and(|p| !p.paused && p.exited().is_none())
     }
 
-    pub async fn send(&self, i: usize, request: Request) -> Result<Reply, Failure> {
-        request.send_over(self.port(i), self.tls.as_ref().map(|(_, client)| client)).await
-    }
-
-    /// Sends a request that must be answered, with any status.
-    pub async fn ask(&self, i: usize, request: Request) -> Reply {
-        let told = format!("{request:?}");
-        let reply = self.send(i, request).await;
-        reply.unwrap_or_else(|e| panic!("{} did not answer {told}: {e}", self.name(i)))
-    }
-
-    pub async fn get(&self, i: usize, target: &str) -> Reply {
-        self.ask(i, Request::get(target)).await
-    }
-
-    pub async fn put(&self, i: usize, target: &str, body: &str) -> Reply {
-        self.ask(i, Request::put(target, body.to_owned())).await
-    }
-
-    pub async fn delete(&self, i: usize, target: &str) -> Reply {
-        self.ask(i, Request::delete(target)).await
-    }
-
-    pub async fn status(&self, i: usize) -> Result<Value, String> {
-        let request = Request::get("/status").timeout(Duration::from_secs(2));
-        let reply = self.send(i, request).await.map_err(|e| e.to_string())?;
-        serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
-    }
-
-    /// Waits until all running nodes are ready and agree on one leader, and returns the leader.
-    pub async fn wait_leader(&self) -> usize {
-        eventually(PATIENCE, || self.agreed_leader()).await
-    }
-
-    /// Waits until the running nodes agree on a leader other than `old`.
-    pub async fn wait_leader_other_than(&self, old: usize) -> usize {
-        eventually(PATIENCE, || async {
-            let leader = self.agreed_leader().await?;
-            if leader == old { Err(format!("{} still leads", self.name(old))) } else { Ok(leader) }
-        })
-        .await
-    }
-
-    /// Waits until these nodes agree on a leader, whatever the others say.
-    pub async fn wait_leader_among(&self, nodes: &[usize]) -> usize {
-        eventually(PATIENCE, || self.leader_among(nodes)).await
-    }
-
-    async fn agreed_leader(&self) -> Result<usize, String> {
-        let running: Vec<usize> = (0..self.len()).filter(|i| self.runs(*i)).collect();
-        self.leader_among(&running).await
-    }
-
-    /// Returns the leader of these nodes. An error says why they are not all ready, or do not agree on one.
-    pub async fn leader_among(&self, nodes: &[usize]) -> Result<usize, String> {
-        let mut statuses = Vec::new();
-        for i in nodes.iter().copied() {
-            statuses.push((i, self.status(i).await, self.send(i, Request::get("/readyz")).await));
-        }
-        let leads = |(i, status, _): &(usize, Result<Value, String>, _)| {
-            status.as_ref().is_ok_and(|s| s["role"] == "leader").then_some(*i)
-        };
-        let leaders: Vec<usize> = statuses.iter().filter_map(leads).collect();
-        let agree = |leader: usize| {
-            statuses.iter().all(|(_, status, ready)| {
-                status.as_ref().is_ok_and(|s| s["leaderId"] == self.name(leader))
-                    && ready.as_ref().is_ok_and(|r| r.status == 200)
-            })
-        };
-        match leaders[..] {
-            [leader] if agree(leader) => Ok(leader),
-            _ => Err(format!("no leader all agree on: {statuses:#?}")),
-        }
-    }
-
-    /// Waits until all running nodes have applied the same entries and have the same state.
-    pub async fn wait_equal_hashes(&self) -> Value {
-        eventually(PATIENCE, || async {
-            let mut hashes = Vec::new();
-            for i in (0..self.len()).filter(|i| self.runs(*i)) {
-                let reply = self.send(i, Request::get("/v1/state-hash")).await;
-                let reply = reply.map_err(|e| e.to_string())?;
-                if reply.status != 200 {
-                    return Err(format!("{}: {}", self.name(i), reply.text()));
-                }
-                hashes.push(reply.json());
+    /// Fails if a node has ended by itself, and shows the end of its log.
+    pub fn check(&self) -> Result<()> {
+        for i in 0..self.len() {
+            if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
+                let log = tail(&self.log_path(self.name(i)));
+                let last = log.lines().last().unwrap_or("(no output)");
+                bail!("{} ended: {status}; its last words: {last}", self.program.display());
             }
-            let first = hashes.first().cloned().ok_or("no node runs")?;
-            let equal = hashes.iter().all(|h| h["applied"] == first["applied"]);
-            if !equal {
-                return Err(format!("not applied alike: {hashes:?}"));
-            }
-            assert!(hashes.iter().all(|h| h["hash"] == first["hash"]), "replicas differ: {hashes:?}");
-            Ok(first)
-        })
-        .await
-    }
-
-    fn signal(&self, i: usize, signal: Signal) {
-        self.process(i).as_mut().expect("a started node").signal(signal);
+        }
+        Ok(())
     }
 
     fn process(&self, i: usize) -> MutexGuard<'_, Option<Process>> {
-        self.nodes[i].process.lock().expect("no test panics while it holds a process")
+        self.nodes[i].process.lock()
     }
 }
 
@@ -388,11 +252,40 @@ impl Drop for Cluster {
     }
 }
 
-/// True if no thread of a process runs any more.
-fn is_stopped(pid: u32) -> bool {
-    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("a process").flatten();
-    threads.all(|thread| {
-        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['T', 't', 'Z', 'X']))
-    })
+pub(crate) fn node_name(i: usize) -> String {
+    format!("node-{}", i + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn running(script: &str) -> Cluster {
+        let cluster = Cluster::new(1, &[]);
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", script]);
+        cluster.launch_by(0, shell).expect("starts");
+        cluster
+    }
+
+    #[test]
+    fn nothing_is_left_of_a_cluster() {
+        let cluster = running("exec sleep 600");
+        cluster.check().expect("runs");
+        let (pid, dir) = (cluster.pid(0), cluster.dir.path().to_owned());
+        drop(cluster);
+        assert!(!dir.exists() && !Path::new(&format!("/proc/{pid}")).exists());
+    }
+
+    #[test]
+    fn a_server_that_ended_is_told_with_its_last_words() {
+        let cluster = running("echo port in use; exit 3");
+        let error = loop {
+            match cluster.check() {
+                Ok(()) => std::thread::yield_now(),
+                Err(error) => break error.to_string(),
+            }
+        };
+        assert!(error.contains("port in use") && error.contains('3'), "{error}");
+    }
 }

@@ -1,0 +1,275 @@
+//! The steps of a test on a cluster of Bellwether. Each step panics if it fails, and the dropped cluster then
+//! prints the logs of its nodes.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::Cluster;
+use crate::process::{Process, tail};
+use crate::{Failure, PATIENCE, Reply, Request, eventually};
+
+impl Cluster {
+    /// Starts a cluster, and waits until all nodes know the leader.
+    pub async fn started(size: usize, env: &[(&str, &str)]) -> Self {
+        let cluster = Self::new(size, env);
+        cluster.start_all().await;
+        cluster.wait_leader().await;
+        cluster
+    }
+
+    pub async fn start_all(&self) {
+        for i in 0..self.len() {
+            self.start(i).await;
+        }
+    }
+
+    /// Starts a node and waits until it answers.
+    pub async fn start(&self, i: usize) {
+        self.start_with(i, &self.env_of(i)).await;
+    }
+
+    /// Starts a node with the program of another version.
+    pub async fn start_version(&self, i: usize, program: &Path) {
+        self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
+        self.wait_answer(i).await;
+    }
+
+    /// Starts a node without waiting for an answer.
+    pub fn spawn(&self, i: usize) {
+        self.spawn_with(i, &self.env_of(i));
+    }
+
+    pub fn spawn_with(&self, i: usize, env: &[(String, String)]) {
+        self.launch_by(i, self.command(&self.program, env)).expect("the binary under test starts");
+    }
+
+    pub async fn start_with(&self, i: usize, env: &[(String, String)]) {
+        self.spawn_with(i, env);
+        self.wait_answer(i).await;
+    }
+
+    /// Waits until a started node answers. Panics if the node has ended.
+    pub async fn wait_answer(&self, i: usize) {
+        eventually(PATIENCE, || async {
+            if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
+                panic!("{} ended with {status}:\n{}", self.name(i), tail(&self.log_path(self.name(i))));
+            }
+            self.has_opened(i).await
+        })
+        .await;
+    }
+
+    /// Fails until the node has read its data. Health checks succeed before that.
+    async fn has_opened(&self, i: usize) -> Result<(), String> {
+        let answer = self.send(i, Request::get("/status")).await;
+        let reply = answer.map_err(|error| format!("{} does not answer: {error}", self.name(i)))?;
+        if reply.text().contains("still reads its data") { Err(reply.text()) } else { Ok(()) }
+    }
+
+    /// Starts a node that may refuse to run. Returns its exit code if it has ended.
+    pub async fn try_start(&self, i: usize) -> Result<(), Option<i32>> {
+        self.try_start_with(i, &self.env_of(i)).await
+    }
+
+    pub async fn try_start_with(&self, i: usize, env: &[(String, String)]) -> Result<(), Option<i32>> {
+        self.spawn_with(i, env);
+        eventually(PATIENCE, || async {
+            if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
+                return Ok(Err(status.code()));
+            }
+            self.has_opened(i).await.map(Ok)
+        })
+        .await
+    }
+
+    /// Sends SIGTERM to the node. [`Cluster::wait_exit`] waits for its end.
+    pub fn term(&self, i: usize) {
+        self.send_signal(i, Signal::TERM);
+    }
+
+    /// Stops a node with SIGTERM, and expects a clean exit.
+    pub async fn stop(&self, i: usize) {
+        self.term(i);
+        assert_eq!(self.wait_exit(i).await, Some(0), "{} stops cleanly", self.name(i));
+    }
+
+    pub fn pause(&self, i: usize) {
+        self.send_signal(i, Signal::STOP);
+        // The signal stops each thread when it next returns from the kernel.
+        while !is_stopped(self.pid(i)) {
+            std::thread::yield_now();
+        }
+    }
+
+    pub fn resume(&self, i: usize) {
+        self.send_signal(i, Signal::CONT);
+    }
+
+    /// Waits until a node ends by itself, and returns its exit code.
+    pub async fn wait_exit(&self, i: usize) -> Option<i32> {
+        let process = self.process(i).take();
+        process.expect("a started node").wait(PATIENCE).await.code()
+    }
+
+    /// Deletes the directory of a stopped node.
+    pub fn wipe(&self, i: usize) {
+        assert!(!self.runs(i), "{} must be stopped first", self.name(i));
+        std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
+    }
+
+    /// The log of a node, over all its starts.
+    pub fn log(&self, i: usize) -> String {
+        std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
+    }
+
+    /// Whether the node's log contains this text.
+    pub fn told(&self, i: usize, what: &str) -> bool {
+        self.log(i).contains(what)
+    }
+
+    pub async fn send(&self, i: usize, request: Request) -> Result<Reply, Failure> {
+        request.send_over(self.port(i), self.tls.as_ref().map(|(_, client)| client)).await
+    }
+
+    /// Sends a request that must be answered, with any status.
+    pub async fn ask(&self, i: usize, request: Request) -> Reply {
+        let told = format!("{request:?}");
+        let reply = self.send(i, request).await;
+        reply.unwrap_or_else(|e| panic!("{} did not answer {told}: {e}", self.name(i)))
+    }
+
+    /// Repeats a request until the reply has this status. Every attempt must be answered.
+    #[track_caller]
+    pub fn ask_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
+        eventually(PATIENCE, move || {
+            let asking = self.ask(i, request.clone());
+            async move { having(status, asking.await) }
+        })
+    }
+
+    /// Repeats a request until the reply has this status, also while the node does not answer.
+    #[track_caller]
+    pub fn send_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
+        eventually(PATIENCE, move || {
+            let sending = self.send(i, request.clone());
+            async move { having(status, sending.await.map_err(|error| error.to_string())?) }
+        })
+    }
+
+    pub async fn get(&self, i: usize, target: &str) -> Reply {
+        self.ask(i, Request::get(target)).await
+    }
+
+    pub async fn put(&self, i: usize, target: &str, body: &str) -> Reply {
+        self.ask(i, Request::put(target, body.to_owned())).await
+    }
+
+    pub async fn post(&self, i: usize, target: &str, body: &str) -> Reply {
+        self.ask(i, Request::post(target, body.to_owned())).await
+    }
+
+    pub async fn delete(&self, i: usize, target: &str) -> Reply {
+        self.ask(i, Request::delete(target)).await
+    }
+
+    pub async fn status(&self, i: usize) -> Result<Value, String> {
+        let request = Request::get("/status").timeout(Duration::from_secs(2));
+        let reply = self.send(i, request).await.map_err(|e| e.to_string())?;
+        serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
+    }
+
+    /// The Raft term of a node, which must answer.
+    pub async fn current_term(&self, i: usize) -> u64 {
+        self.status(i).await.expect("the node answers")["term"].as_u64().expect("a number")
+    }
+
+    /// Waits until all running nodes are ready and agree on one leader, and returns the leader.
+    pub async fn wait_leader(&self) -> usize {
+        eventually(PATIENCE, || self.agreed_leader()).await
+    }
+
+    /// Waits until the running nodes agree on a leader other than `old`.
+    pub async fn wait_leader_other_than(&self, old: usize) -> usize {
+        eventually(PATIENCE, || async {
+            let leader = self.agreed_leader().await?;
+            if leader == old { Err(format!("{} still leads", self.name(old))) } else { Ok(leader) }
+        })
+        .await
+    }
+
+    /// Waits until these nodes agree on a leader, whatever the others say.
+    pub async fn wait_leader_among(&self, nodes: &[usize]) -> usize {
+        eventually(PATIENCE, || self.leader_among(nodes)).await
+    }
+
+    async fn agreed_leader(&self) -> Result<usize, String> {
+        let running: Vec<usize> = (0..self.len()).filter(|i| self.runs(*i)).collect();
+        self.leader_among(&running).await
+    }
+
+    /// Returns the leader of these nodes. An error says why they are not all ready, or do not agree on one.
+    pub async fn leader_among(&self, nodes: &[usize]) -> Result<usize, String> {
+        let mut statuses = Vec::new();
+        for i in nodes.iter().copied() {
+            statuses.push((i, self.status(i).await, self.send(i, Request::get("/readyz")).await));
+        }
+        let leads = |(i, status, _): &(usize, Result<Value, String>, _)| {
+            status.as_ref().is_ok_and(|s| s["role"] == "leader").then_some(*i)
+        };
+        let leaders: Vec<usize> = statuses.iter().filter_map(leads).collect();
+        let agree = |leader: usize| {
+            statuses.iter().all(|(_, status, ready)| {
+                status.as_ref().is_ok_and(|s| s["leaderId"] == self.name(leader))
+                    && ready.as_ref().is_ok_and(|r| r.status == 200)
+            })
+        };
+        match leaders[..] {
+            [leader] if agree(leader) => Ok(leader),
+            _ => Err(format!("no leader all agree on: {statuses:#?}")),
+        }
+    }
+
+    /// Waits until all running nodes have applied the same entries and have the same state.
+    pub async fn wait_equal_hashes(&self) -> Value {
+        eventually(PATIENCE, || async {
+            let mut hashes = Vec::new();
+            for i in (0..self.len()).filter(|i| self.runs(*i)) {
+                let reply = self.send(i, Request::get("/v1/state-hash")).await;
+                let reply = reply.map_err(|e| e.to_string())?;
+                if reply.status != 200 {
+                    return Err(format!("{}: {}", self.name(i), reply.text()));
+                }
+                hashes.push(reply.json());
+            }
+            let first = hashes.first().cloned().ok_or("no node runs")?;
+            let equal = hashes.iter().all(|h| h["applied"] == first["applied"]);
+            if !equal {
+                return Err(format!("not applied alike: {hashes:?}"));
+            }
+            assert!(hashes.iter().all(|h| h["hash"] == first["hash"]), "replicas differ: {hashes:?}");
+            Ok(first)
+        })
+        .await
+    }
+
+    fn send_signal(&self, i: usize, signal: Signal) {
+        // The process may have ended by itself, which the checks of the test will notice.
+        let _ = self.process(i).as_mut().expect("a started node").signal(signal);
+    }
+}
+
+fn having(status: u16, reply: Reply) -> Result<Reply, String> {
+    if reply.status == status { Ok(reply) } else { Err(format!("{}: {}", reply.status, reply.text())) }
+}
+
+/// True if no thread of a process runs any more.
+fn is_stopped(pid: u32) -> bool {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("a process").flatten();
+    threads.all(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['T', 't', 'Z', 'X']))
+    })
+}
