@@ -2,19 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PATIENCE, Reply, Request, eventually};
+use crate::support::{Cluster, PATIENCE, eventually};
 
 const PUT: &str = r#"{"key":"YQ==","value":"MQ=="}"#;
 const DELETE: &str = r#"{"key":"bm9ib2R5"}"#;
 
-async fn post(cluster: &Cluster, i: usize, path: &str, body: &str) -> Reply {
-    cluster.ask(i, Request::post(path, body.to_owned())).await
-}
-
 /// Sends one request about alarms, and returns the alarms in its reply.
 async fn alarm(cluster: &Cluster, i: usize, action: &str, kind: &str) -> Value {
     let body = format!(r#"{{"action":"{action}","memberID":"7","alarm":"{kind}"}}"#);
-    let reply = post(cluster, i, "/v3/maintenance/alarm", &body).await.expect(200).json();
+    let reply = cluster.post(i, "/v3/maintenance/alarm", &body).await.expect(200).json();
     reply.get("alarms").cloned().unwrap_or_else(|| json!([]))
 }
 
@@ -31,7 +27,7 @@ async fn an_alarm_forbids_what_it_says_on_every_node_until_it_is_cleared() {
     for i in 0..3 {
         assert_eq!(alarm(&cluster, i, "GET", "NONE").await, raised("NOSPACE"));
         assert_eq!(alarm(&cluster, i, "GET", "CORRUPT").await, json!([]));
-        let refused = post(&cluster, i, "/v3/kv/put", PUT).await;
+        let refused = cluster.post(i, "/v3/kv/put", PUT).await;
         assert_eq!(refused.json()["message"], "etcdserver: mvcc: database space exceeded");
         let refused = cluster.put(i, "/key/a?forward=true", "2").await;
         assert_eq!(
@@ -40,11 +36,11 @@ async fn an_alarm_forbids_what_it_says_on_every_node_until_it_is_cleared() {
             "{}",
             refused.text()
         );
-        post(&cluster, i, "/v3/kv/deleterange", DELETE).await.expect(200);
+        cluster.post(i, "/v3/kv/deleterange", DELETE).await.expect(200);
         let health = cluster.get(i, "/health").await;
         assert_eq!((health.status.as_u16(), &health.json()["reason"]), (503, &json!("ALARM NOSPACE")));
         cluster.get(i, "/health?exclude=NOSPACE").await.expect(200);
-        let status = post(&cluster, i, "/v3/maintenance/status", "{}").await.json();
+        let status = cluster.post(i, "/v3/maintenance/status", "{}").await.json();
         assert_eq!(status["errors"], json!(["memberID:7 alarm:NOSPACE"]));
     }
     // A write that is acknowledged early could not be refused later.
@@ -52,7 +48,7 @@ async fn an_alarm_forbids_what_it_says_on_every_node_until_it_is_cleared() {
     assert_eq!(early.status.as_u16(), 507, "{}", early.text());
 
     assert_eq!(alarm(&cluster, 2, "ACTIVATE", "CORRUPT").await, raised("CORRUPT"));
-    let refused = post(&cluster, 0, "/v3/kv/deleterange", DELETE).await;
+    let refused = cluster.post(0, "/v3/kv/deleterange", DELETE).await;
     assert_eq!((refused.status.as_u16(), &refused.json()["code"]), (500, &json!(15)), "{}", refused.text());
     for path in ["/readyz", "/readyz/data_corruption", "/health?exclude=NOSPACE&serializable=true"] {
         let failed = cluster.get(0, path).await.expect(503).text();
@@ -76,7 +72,7 @@ async fn an_alarm_outlives_restarts_and_reaches_a_node_that_lost_its_disk() {
     alarm(&cluster, 0, "ACTIVATE", "NOSPACE").await;
     // The writes purge the log entry with the alarm.
     for _ in 0..100 {
-        post(&cluster, 0, "/v3/kv/deleterange", DELETE).await.expect(200);
+        cluster.post(0, "/v3/kv/deleterange", DELETE).await.expect(200);
     }
     cluster.kill9(2);
     cluster.wipe(2);
@@ -87,7 +83,7 @@ async fn an_alarm_outlives_restarts_and_reaches_a_node_that_lost_its_disk() {
     }
     for i in 0..3 {
         eventually(PATIENCE, || async {
-            let reply = post(&cluster, i, "/v3/maintenance/alarm", "{}").await;
+            let reply = cluster.post(i, "/v3/maintenance/alarm", "{}").await;
             match reply.status.is_success() && reply.json()["alarms"] == raised("NOSPACE") {
                 true => Ok(()),
                 false => Err(reply.text()),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -10,11 +10,9 @@ use bellwether_client::Client;
 use rustix::process::{Pid, Signal};
 use serde_json::json;
 
-use crate::support::{Cluster, Detour, PATIENCE, Request, Rng, Settings, Workload, eventually, seed};
-
-fn bellwether(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_bellwether")).args(arguments).output().expect("it runs")
-}
+use crate::support::{
+    Cluster, Detour, PATIENCE, Request, Rng, Settings, Workload, bellwether, eventually, seed,
+};
 
 fn done(arguments: &[&str]) -> String {
     let output = bellwether(arguments);
@@ -71,7 +69,7 @@ async fn fill(cluster: &Cluster) {
 /// Starts a save of `cluster` to `file`, with at most this many MiB per second.
 fn start_save(cluster: &Cluster, file: &Path, max_rate: u32) -> Child {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    let endpoints: Vec<_> = (0..cluster.len()).map(|i| cluster.url(i)).collect();
+    let endpoints = cluster.urls();
     let max_rate = max_rate.to_string();
     command.args(["snapshot", "save", "--max-rate", &max_rate, "--endpoint", &endpoints.join(",")]).arg(file);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")

@@ -17,8 +17,7 @@ const ETCD: &str = "--etcd";
 
 /// Runs `bellwether bench` to its end, on the nodes of this cluster.
 async fn bench(cluster: &Cluster, protocol: &str, arguments: &str) -> Output {
-    let urls: Vec<String> = (0..cluster.len()).map(|node| cluster.url(node)).collect();
-    bench_on(urls, protocol, arguments).await
+    bench_on(cluster.urls(), protocol, arguments).await
 }
 
 async fn bench_on(urls: Vec<String>, protocol: &str, arguments: &str) -> Output {
@@ -135,7 +134,7 @@ async fn outcomes_have_other_forms_and_failures_their_codes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_find_another_node_when_theirs_dies() {
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let urls: Vec<String> = (0..cluster.len()).map(|node| cluster.url(node)).collect();
+    let urls = cluster.urls();
     let etcd = EtcdTarget::new(&urls, Some(1)).expect("URLs");
     let http = HttpTarget::new(&urls, Body::Json, None).expect("URLs");
     let etcd = etcd.session(Route::Leader).await.expect("a leader");

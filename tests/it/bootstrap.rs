@@ -4,8 +4,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::put_back::copy_dir;
-use crate::support::{Certs, Cluster, PATIENCE, Process, Request, eventually};
+use crate::support::{Certs, Cluster, PATIENCE, Process, Request, copy_dir, eventually};
 
 type Env = Vec<(String, String)>;
 
@@ -256,11 +255,7 @@ async fn nodes_with_different_secrets_say_so() {
     // With the same secret they found it. A new node and a member that returns have another one.
     cluster.kill9(1);
     cluster.start_with(1, &with_secret(pair(1), "ours")).await;
-    eventually(PATIENCE, || async {
-        let ready = cluster.get(0, "/readyz").await;
-        if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
-    })
-    .await;
+    cluster.ask_until(0, Request::get("/readyz"), 200).await;
     cluster.start_with(2, &with_secret(cluster.env_to_join(2, 0), "theirs")).await;
     tells(&cluster, 2, REFUSED).await;
     cluster.kill9(1);

@@ -11,20 +11,15 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, Etcd, PATIENCE, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, client, eventually};
 
 /// The keys of the import that goes on while a leader dies: enough for a second.
 const MANY: usize = 20_000;
 
-fn client(cluster: &Cluster) -> Client {
-    Client::new((0..cluster.len()).map(|node| cluster.url(node))).expect("valid")
-}
-
 /// Starts a command in a directory, with all nodes as its endpoints.
 fn start(cluster: &Cluster, dir: &Path, arguments: &str) -> Child {
-    let urls: Vec<String> = (0..cluster.len()).map(|node| cluster.url(node)).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    command.env("BELLWETHER_ENDPOINT", urls.join(",")).current_dir(dir).args(arguments.split(' '));
+    command.env("BELLWETHER_ENDPOINT", cluster.urls().join(",")).current_dir(dir).args(arguments.split(' '));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command.spawn().expect("the binary under test starts")
 }

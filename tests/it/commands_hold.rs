@@ -8,27 +8,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bellwether_client::{Client, KeyRange, LeaseId, Op, ReadOptions, Txn, Value, WriteOptions};
+use bellwether_client::{KeyRange, LeaseId, Op, ReadOptions, Txn, Value, WriteOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, PATIENCE, env_number, eventually};
+use crate::support::{Cluster, PATIENCE, client, env_number, eventually};
 
 /// The leaders that die while a watch goes on. `TEST_KILLS=10` kills more.
 const KILLS: u64 = 3;
 
-pub fn client(cluster: &Cluster) -> Client {
-    Client::new((0..cluster.len()).map(|node| cluster.url(node))).expect("valid")
-}
-
 /// Starts a command with all nodes as its endpoints. Its standard output is captured.
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
-    let urls: Vec<String> = (0..cluster.len()).map(|node| cluster.url(node)).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    command.env("BELLWETHER_ENDPOINT", urls.join(",")).args(arguments);
+    command.env("BELLWETHER_ENDPOINT", cluster.urls().join(",")).args(arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     command.spawn().expect("the binary under test starts")
 }

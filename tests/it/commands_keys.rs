@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bellwether_client::ReadOptions;
 use serde_json::Value as Json;
 
-use crate::commands_hold::{client, replace_leader, run};
-use crate::support::{Cluster, PATIENCE, env_number, eventually};
+use crate::commands_hold::{replace_leader, run};
+use crate::support::{Cluster, PATIENCE, client, env_number, eventually};
 
 /// The clients that count at once.
 const COUNTERS: usize = 4;

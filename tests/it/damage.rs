@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Request, copy_dir};
 
 /// The number of keys. Together with their values, they fill several log segments.
 const KEYS: usize = 150;
@@ -57,18 +57,6 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for entry in fs::read_dir(from).expect("a directory") {
-        let path = entry.expect("an entry").path();
-        let copied = to.join(path.file_name().expect("a name"));
-        match path.is_dir() {
-            true => copy(&path, &copied),
-            false => drop(fs::copy(&path, &copied).expect("copied")),
-        }
-    }
-}
-
 fn value(key: usize) -> String {
     format!("{key}-{}", "v".repeat(VALUE_BYTES))
 }
@@ -79,19 +67,14 @@ async fn stopped_node() -> (Cluster, tempfile::TempDir) {
     for key in 0..KEYS {
         cluster.put(0, &format!("/key/{key}"), &json!(value(key)).to_string()).await.expect(200);
     }
-    cluster.term(0);
-    assert_eq!(cluster.wait_exit(0).await, Some(0));
+    cluster.stop(0).await;
     let kept = tempfile::tempdir().expect("a directory");
-    copy(&cluster.data_dir(0), kept.path());
+    copy_dir(&cluster.data_dir(0), kept.path());
     (cluster, kept)
 }
 
 async fn expect_everything(cluster: &Cluster, told: &str) {
-    eventually(PATIENCE, || async {
-        let ready = cluster.send(0, Request::get("/readyz")).await.map_err(|error| error.to_string())?;
-        if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
-    })
-    .await;
+    cluster.send_until(0, Request::get("/readyz"), 200).await;
     for key in 0..KEYS {
         let read = cluster.get(0, &format!("/key/{key}?consistency=linearizable")).await;
         assert_eq!(read.json()["value"], json!(value(key)), "{told}: key {key}");
@@ -106,7 +89,7 @@ async fn damaged_everywhere(damage: Damage) {
         let name = file.strip_prefix(kept.path()).expect("inside");
         for place in 0..PLACES {
             fs::remove_dir_all(&dir).expect("removed");
-            copy(kept.path(), &dir);
+            copy_dir(kept.path(), &dir);
             if !damage.inflict(&dir.join(name), place) {
                 continue;
             }

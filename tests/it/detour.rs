@@ -1,6 +1,6 @@
 //! An address that leads to another node for a while, as when a host's address is given away.
 
-use crate::support::{Cluster, Detoured, PATIENCE, Route, eventually};
+use crate::support::{Cluster, Detoured, PATIENCE, Request, Route, eventually};
 
 /// The other node refuses and keeps the connections open.
 #[tokio::test(flavor = "multi_thread")]
@@ -20,10 +20,6 @@ async fn a_connection_to_the_wrong_member_is_given_up() {
     })
     .await;
     detour.lead_to(cluster.port(follower));
-    eventually(PATIENCE, || async {
-        let reply = cluster.put(leader, "/key/after?ack=all&timeout=1000", "1").await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(leader, Request::put("/key/after?ack=all&timeout=1000", "1"), 200).await;
     cluster.wait_equal_hashes().await;
 }

@@ -3,11 +3,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use serde_json::json;
 
-use crate::support::{Cluster, Files, Loss, Mishap, PATIENCE, Request, Rng, eventually, seed};
+use crate::support::{
+    Cluster, Files, Loss, Mishap, PATIENCE, Request, Rng, bellwether, eventually, seed, told,
+};
 
 /// Values of this size fill a segment with a few writes.
 const VALUE_BYTES: usize = 8000;
@@ -22,15 +24,6 @@ const DESTRUCTIVE: [&str; 5] = ["empty the", "empty it", "empty this", "empty da
 pub enum End {
     Stopped,
     Killed,
-}
-
-pub fn bellwether(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_bellwether")).args(arguments).env_clear().output().expect("it runs")
-}
-
-/// Everything that a command has printed.
-pub fn told(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 fn text(path: &Path) -> &str {
@@ -52,10 +45,7 @@ async fn flush(cluster: &Cluster) {
 async fn end(cluster: &Cluster, end: End) {
     match end {
         End::Killed => cluster.kill9(0),
-        End::Stopped => {
-            cluster.term(0);
-            assert_eq!(cluster.wait_exit(0).await, Some(0));
-        }
+        End::Stopped => cluster.stop(0).await,
     }
 }
 
@@ -342,7 +332,7 @@ async fn a_full_disk_is_named_with_what_to_do() {
     drop(cluster.send(0, Request::put("/key/refused", "1")).await);
     assert_eq!(cluster.wait_exit(0).await, Some(1));
 
-    let log = fs::read_to_string(cluster.log_path(cluster.name(0))).expect("a log");
+    let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("the disk of DATA_DIR is full") && !last.contains("when "), "{log}");
     cluster.start(0).await;

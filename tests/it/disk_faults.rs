@@ -101,35 +101,16 @@ fn value(key: usize) -> String {
     format!("{key}-{}", "v".repeat(VALUE_BYTES))
 }
 
-/// Repeats a request until it gets the expected status, and returns the reply. A change of the leader, or a
-/// busy machine, may cause other answers first.
-async fn eventually_replies(
-    cluster: &Cluster,
-    at: usize,
-    request: impl Fn() -> Request,
-    status: u16,
-) -> Value {
-    eventually(PATIENCE, || async {
-        let reply = cluster.send(at, request()).await.map_err(|error| error.to_string())?;
-        if reply.status == status {
-            Ok(reply.json())
-        } else {
-            Err(format!("{}: {}", reply.status, reply.text()))
-        }
-    })
-    .await
-}
-
 async fn eventually_answers(cluster: &Cluster, at: usize, target: &str, status: u16) -> Value {
-    eventually_replies(cluster, at, || Request::put(target, "1"), status).await
+    cluster.send_until(at, Request::put(target, "1"), status).await.json()
 }
 
 async fn eventually_reads(cluster: &Cluster, at: usize, target: &str, status: u16) -> Value {
-    eventually_replies(cluster, at, || Request::get(target), status).await
+    cluster.send_until(at, Request::get(target), status).await.json()
 }
 
 async fn eventually_deletes(cluster: &Cluster, at: usize, target: &str) {
-    eventually_replies(cluster, at, || Request::delete(target), 200).await;
+    cluster.send_until(at, Request::delete(target), 200).await.json();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -418,11 +399,7 @@ async fn a_leader_whose_disk_hangs_hands_over() {
         assert_eq!(unanswered.status, 504, "{}", unanswered.text());
         let new = cluster.wait_leader_among(&lab.others(old)).await;
         eventually_answers(cluster, new, "/key/a", 200).await;
-        let ready = eventually(PATIENCE, || async {
-            let ready = cluster.get(old, "/readyz").await;
-            if ready.status == 503 { Ok(ready.text()) } else { Err(ready.text()) }
-        });
-        let ready = ready.await;
+        let ready = cluster.ask_until(old, Request::get("/readyz"), 503).await.text();
         assert!(ready.contains("disk does not finish its writes"), "{policy}: {ready}");
     }
 }
@@ -435,11 +412,7 @@ async fn a_follower_whose_disk_hangs_is_not_ready_and_no_candidate() {
     let follower = (leader + 1) % 3;
     lab.slow_disk(follower, ".seg", STUCK_MS).await;
     cluster.put(leader, "/key/a", "1").await.expect(200);
-    eventually(PATIENCE, || async {
-        let ready = cluster.get(follower, "/readyz").await;
-        if ready.status == 503 { Ok(()) } else { Err(ready.text()) }
-    })
-    .await;
+    cluster.ask_until(follower, Request::get("/readyz"), 503).await;
 
     // Longer than any lease, and than the time after which the leader connects again.
     let began = std::time::Instant::now();

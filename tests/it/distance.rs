@@ -7,18 +7,14 @@ use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::SmallRng;
 
-use crate::support::{Certs, Cluster, Detoured, PATIENCE, Route, eventually};
+use crate::support::{Certs, Cluster, Detoured, PATIENCE, Request, Route, eventually};
 
 fn far(round_trip_ms: u64) -> Route {
     Route { round_trip: Duration::from_millis(round_trip_ms), ..Route::default() }
 }
 
 async fn eventually_writes(cluster: &Cluster, i: usize) {
-    eventually(PATIENCE, || async {
-        let reply = cluster.put(i, "/key/a?forward=true", "1").await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(i, Request::put("/key/a?forward=true", "1"), 200).await;
 }
 
 async fn eventually_says(cluster: &Cluster, i: usize, target: &str, text: &str) -> String {
@@ -108,7 +104,7 @@ async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
     };
     tokio::select! { _ = writing => {}, () = catching_up => {} }
 
-    let log = |i| std::fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+    let log = |i| cluster.log(i);
     assert_eq!(log(leader).matches("sending a snapshot").count(), 1, "{}", log(leader));
     assert!(log(leader).contains("MB/s"), "no progress in the log: {}", log(leader));
     assert!(!log(wiped).contains("does not answer at"), "it looks for its former self: {}", log(wiped));

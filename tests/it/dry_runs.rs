@@ -4,8 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::backups::state_of;
-use crate::directories::{bellwether, told};
-use crate::support::{Cluster, Up};
+use crate::support::{Cluster, Up, bellwether, told};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_says_what_a_start_would_do() {

@@ -2,21 +2,17 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PATIENCE, Raw, Reply, Request, eventually};
+use crate::support::{Cluster, Raw, Request};
 
 /// A key and a value, as base64.
 const PUT: &str = r#"{"key":"YQ==","value":"MQ=="}"#;
 const KEY: &str = r#"{"key":"YQ=="}"#;
 
-async fn post(cluster: &Cluster, path: &str, body: &str) -> Reply {
-    cluster.ask(0, Request::post(path, body.to_owned())).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn json_is_read_as_etcd_reads_it() {
     let cluster = Cluster::started(1, &[]).await;
     // Encoders for mail insert line breaks into base64.
-    post(&cluster, "/v3/kv/put", "{\"key\":\"YQ==\\r\\n\",\"value\":\"MQ==\\n\"}").await.expect(200);
+    cluster.post(0, "/v3/kv/put", "{\"key\":\"YQ==\\r\\n\",\"value\":\"MQ==\\n\"}").await.expect(200);
     for (body, status) in [
         (KEY, 200),
         (r#"{"key":"YQ==","limit":1e0}"#, 200),
@@ -25,7 +21,7 @@ async fn json_is_read_as_etcd_reads_it() {
         (r#"{"key":"YQ==","sort_order":7}"#, 400),
         (r#"{"key":"?"}"#, 400),
     ] {
-        let reply = post(&cluster, "/v3/kv/range", body).await;
+        let reply = cluster.post(0, "/v3/kv/range", body).await;
         assert_eq!(reply.status, status, "{body}: {}", reply.text());
         if status == 200 {
             assert_eq!(reply.json()["kvs"][0]["value"], json!("MQ=="), "{body}");
@@ -36,7 +32,7 @@ async fn json_is_read_as_etcd_reads_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn paths_and_methods_answer_as_etcds_do() {
     let cluster = Cluster::started(1, &[]).await;
-    post(&cluster, "/v3beta/kv/put", PUT).await.expect(200);
+    cluster.post(0, "/v3beta/kv/put", PUT).await.expect(200);
     for (request, status, code) in [
         (Request::get("/v3/kv/put"), 501, 12),
         (Request::post("/v3/kv/nothing", "{}"), 404, 5),
@@ -51,7 +47,7 @@ async fn paths_and_methods_answer_as_etcds_do() {
             reply.text()
         );
     }
-    let moved = post(&cluster, "//v3/kv/range", KEY).await;
+    let moved = cluster.post(0, "//v3/kv/range", KEY).await;
     assert_eq!((moved.status.as_u16(), moved.header("location")), (307, Some("/v3/kv/range")));
 }
 
@@ -108,11 +104,7 @@ async fn a_watch_that_wants_a_leader_ends_without_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_checks_have_names() {
     let cluster = Cluster::started(1, &[]).await;
-    let all = eventually(PATIENCE, || async {
-        let reply = cluster.get(0, "/readyz?verbose").await;
-        if reply.status == 200 { Ok(reply.text()) } else { Err(reply.text()) }
-    });
-    let all = all.await;
+    let all = cluster.ask_until(0, Request::get("/readyz?verbose"), 200).await.text();
     for name in ["data_corruption", "serializable_read", "linearizable_read", "non_learner"] {
         assert!(all.contains(&format!("[+]{name} ok")), "{all}");
         cluster.get(0, &format!("/readyz/{name}")).await.expect(200);

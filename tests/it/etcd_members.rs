@@ -64,12 +64,8 @@ async fn a_learner_answers_as_etcds_do_until_it_votes() {
         assert_eq!(post(&cluster, 1, path, &json!({})).await.0, 200, "{path}");
     }
 
-    eventually(PATIENCE, || async {
-        let promote = Request::new(http::Method::PUT, "/v1/members/node-2?voter=true");
-        let reply = cluster.ask(0, promote).await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    let promote = Request::new(http::Method::PUT, "/v1/members/node-2?voter=true");
+    cluster.ask_until(0, promote, 200).await;
     cluster.wait_leader().await;
     etcd.get("a").await.expect("a voter");
     let new = json!({"targetID": status.header.expect("a header").member_id.to_string()});

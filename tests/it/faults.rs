@@ -22,9 +22,7 @@ async fn write_then_lose_the_leader(ack: &str, delay_ms: u64) -> (u16, Value) {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
-    for follower in lab.others(leader) {
-        lab.spoil(leader, follower, slow(delay_ms)).await;
-    }
+    lab.spoil_all(leader, slow(delay_ms)).await;
     let written = cluster.put(leader, &format!("/key/a?ack={ack}&timeout=1s"), "1").await;
     lab.expect_struck(leader, "delayed").await;
     cluster.kill9(leader);
@@ -117,9 +115,7 @@ async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
     let majority = lab.others(old);
     let before = lab.term(old).await;
     cluster.put(old, "/key/a", "\"before\"").await.expect(200);
-    for peer in majority {
-        lab.spoil(old, peer, cut()).await;
-    }
+    lab.spoil_all(old, cut()).await;
     let new = cluster.wait_leader_among(&majority).await;
     cluster.put(new, "/key/a", "\"after\"").await.expect(200);
     workload.wait_progress(100).await;
@@ -158,9 +154,7 @@ async fn one_way_at_the_leader(rules: Value) {
     workload.wait_progress(50).await;
     let old = cluster.wait_leader().await;
     let before = lab.term(old).await;
-    for peer in lab.others(old) {
-        lab.spoil(old, peer, rules.clone()).await;
-    }
+    lab.spoil_all(old, rules).await;
     cluster.wait_leader_among(&lab.others(old)).await;
     // The progress is slow, because requests to the old leader wait for their timeout.
     workload.wait_progress(10).await;
@@ -181,9 +175,7 @@ async fn a_follower_that_hears_nobody_disturbs_nobody() {
     let leader = cluster.wait_leader().await;
     let before = lab.term(leader).await;
     let [deaf, _] = lab.others(leader);
-    for peer in lab.others(deaf) {
-        lab.spoil(deaf, peer, json!({"receive": {"cut": true}})).await;
-    }
+    lab.spoil_all(deaf, json!({"receive": {"cut": true}})).await;
     eventually(PATIENCE, || async {
         let role = cluster.status(deaf).await?["role"].clone();
         if role == "candidate" { Ok(()) } else { Err(format!("it is {role}")) }
@@ -257,9 +249,7 @@ async fn cut_off_past_the_log(rules: Value) {
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let [behind, _] = lab.others(leader);
-    for peer in lab.others(behind) {
-        lab.spoil(behind, peer, rules.clone()).await;
-    }
+    lab.spoil_all(behind, rules).await;
     let told = |what| lab.others(behind).iter().any(|other| cluster.told(*other, what));
     // Many writes, whichever node leads. A busy machine may be slow, or elect a new leader.
     eventually(PATIENCE * 3, || async {

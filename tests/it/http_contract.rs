@@ -277,9 +277,5 @@ async fn a_follower_forwards_or_redirects_when_asked() {
         // A revision exists only after the write was applied, and `ack=leader` does not wait for that.
         assert!(reply.etag().is_some() || ack == "leader", "{ack}: {}", reply.text());
     }
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(follower, "/key/ack").await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(follower, Request::get("/key/ack"), 200).await;
 }

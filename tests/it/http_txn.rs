@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Request};
 
 async fn txn(cluster: &Cluster, i: usize, body: Value) -> crate::support::Reply {
     cluster.ask(i, Request::post("/v1/txn", body.to_string())).await
@@ -121,11 +121,7 @@ async fn a_value_with_a_time_to_live_goes_unless_it_is_written_again() {
     let long = put("/key/long?ttl=1000s").await.expect(200).json()["lease"].clone();
     put("/key/long?ttl=keep").await.expect(200);
     cluster.get(leader, "/key/long").await.expect_json(200, json!({ "lease": long }));
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(leader, "/key/short").await;
-        if reply.status == 404 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(leader, Request::get("/key/short"), 404).await;
     let kept = cluster.get(leader, "/key/kept").await.expect(200).json();
     assert!(kept.get("lease").is_none(), "{kept}");
     cluster.get(leader, "/key/long").await.expect(200);

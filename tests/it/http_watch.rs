@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Events, PATIENCE, Request, Rng, env_number, eventually, seed};
+use crate::support::{Cluster, Events, PATIENCE, Request, Rng, env_number, seed};
 
 /// Rounds in which the leader is killed. `TEST_WATCH_ROUNDS=10` runs longer.
 const DEFAULT_ROUNDS: u64 = 3;
@@ -182,11 +182,7 @@ async fn a_watch_goes_on_at_another_node_and_misses_nothing() {
 
     // The history of the cluster says what the watcher must have seen.
     let target = format!("/v1/changes?since={begun}&prefix=w/&limit=10000&consistency=linearizable");
-    let history = eventually(PATIENCE, || async {
-        let reply = cluster.get(0, &target).await;
-        if reply.status == 200 { Ok(reply.json()) } else { Err(reply.text()) }
-    })
-    .await;
+    let history = cluster.ask_until(0, Request::get(&target), 200).await.json();
     assert_eq!(history["more"], false, "the test writes less than a page");
     let upto = watcher.seen.last().expect("changes")["revision"].as_u64();
     let changes = history["changes"].as_array().expect("changes").iter();

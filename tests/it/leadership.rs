@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bellwether_check::Outcome;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::{Cluster, Observer, PATIENCE, Request, Settings, Workload, eventually};
 
@@ -20,8 +20,7 @@ async fn sigterm_hands_over() {
     let workload = Workload::start(&cluster, Settings { seed: 1, clients: 6 });
     workload.wait_progress(50).await;
     let old = cluster.wait_leader().await;
-    cluster.term(old);
-    assert_eq!(cluster.wait_exit(old).await, Some(0), "a clean stop");
+    cluster.stop(old).await;
     let new = cluster.wait_leader_other_than(old).await;
     workload.wait_progress(50).await;
     cluster.start(old).await;
@@ -217,19 +216,13 @@ async fn is_replaced_at_once(policy: &str) -> bool {
     let first = if policy == "highest-id" { 2..3 } else { 0..3 };
     let old = cluster.wait_leader_among(&first.collect::<Vec<_>>()).await;
     cluster.put(old, "/key/k", "1").await.expect(200);
-    let term = |status: Value| status["term"].as_u64().expect("a number");
-    let before = term(cluster.status(old).await.expect("the leader answers"));
+    let before = cluster.current_term(old).await;
     cluster.kill9(old);
     let new = cluster.wait_leader_other_than(old).await;
-    assert!(term(cluster.status(new).await.expect("the leader answers")) > before);
+    assert!(cluster.current_term(new).await > before);
     for request in [Request::get("/key/k?consistency=linearizable"), Request::put("/key/k?forward=true", "1")]
     {
-        eventually(PATIENCE, || async {
-            let reply = cluster.ask(new, request.clone()).await;
-            if reply.status == 200 { Ok(reply) } else { Err(reply.text()) }
-        })
-        .await
-        .expect_json(200, json!({"value": 1}));
+        cluster.ask_until(new, request, 200).await.expect_json(200, json!({"value": 1}));
     }
     observer.expect_one_leader_a_term();
     !tells(&cluster, SILENT)

@@ -88,12 +88,8 @@ async fn nothing_is_lost_when_a_cluster_grows_and_shrinks_and_nodes_are_killed()
                 let old = inside.swap_remove(rng.below(inside.len()));
                 // The removal is refused while too few of the other nodes answer, because one of them was
                 // just killed.
-                eventually(PATIENCE, || async {
-                    let path = format!("/v1/members/{}", cluster.name(old));
-                    let reply = cluster.delete(inside[0], &path).await;
-                    if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-                })
-                .await;
+                let path = format!("/v1/members/{}", cluster.name(old));
+                cluster.ask_until(inside[0], Request::delete(path), 200).await;
                 expect_removed(&cluster, old).await;
                 cluster.wipe(old);
                 outside.push(old);

@@ -12,12 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, PATIENCE, eventually};
-
-async fn stop(cluster: &Cluster, i: usize) {
-    cluster.term(i);
-    assert_eq!(cluster.wait_exit(i).await, Some(0));
-}
+use crate::support::{Cluster, PATIENCE, eventually, id};
 
 /// Waits until every node reports exactly these addresses.
 async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
@@ -36,10 +31,6 @@ async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
     .await;
 }
 
-fn urls(cluster: &Cluster) -> Vec<String> {
-    (0..cluster.len()).map(|i| cluster.url(i)).collect()
-}
-
 async fn works(cluster: &Cluster, value: &str) {
     eventually(PATIENCE, || async {
         let leader = cluster.wait_leader().await;
@@ -56,12 +47,12 @@ async fn all_nodes_may_move_at_once() {
     let cluster = Cluster::started(3, &[]).await;
     works(&cluster, "1").await;
     for i in 0..3 {
-        stop(&cluster, i).await;
+        cluster.stop(i).await;
     }
     (0..3).for_each(|i| cluster.move_to_another_port(i));
     cluster.start_all().await;
     works(&cluster, "2").await;
-    wait_for_urls(&cluster, &urls(&cluster)).await;
+    wait_for_urls(&cluster, &cluster.urls()).await;
     // The nodes also find each other if all of them restart at the same time.
     (0..3).for_each(|i| cluster.kill9(i));
     cluster.start_all().await;
@@ -73,11 +64,11 @@ async fn one_node_may_move_while_the_others_run() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     for moved in [(leader + 1) % 3, leader] {
-        stop(&cluster, moved).await;
+        cluster.stop(moved).await;
         cluster.move_to_another_port(moved);
         cluster.start(moved).await;
         works(&cluster, "1").await;
-        wait_for_urls(&cluster, &urls(&cluster)).await;
+        wait_for_urls(&cluster, &cluster.urls()).await;
         let other = (moved + 1) % 3;
         assert!(
             cluster.told(other, &format!("{} is reached at {}", cluster.name(moved), cluster.url(moved)))
@@ -90,10 +81,10 @@ async fn one_node_may_move_while_the_others_run() {
 async fn a_node_alone_finds_out_by_itself_that_it_moved() {
     let cluster = Cluster::started(1, &[]).await;
     works(&cluster, "1").await;
-    stop(&cluster, 0).await;
+    cluster.stop(0).await;
     cluster.move_to_another_port(0);
     cluster.start(0).await;
-    wait_for_urls(&cluster, &urls(&cluster)).await;
+    wait_for_urls(&cluster, &cluster.urls()).await;
 }
 
 /// After the first move, there is no leader to record the node's address. After the second move, the node
@@ -119,7 +110,7 @@ async fn a_node_that_moved_twice_leads_nobody_to_its_last_address() {
     cluster.move_to_another_port(moved);
     cluster.start_all().await;
     works(&cluster, "2").await;
-    wait_for_urls(&cluster, &urls(&cluster)).await;
+    wait_for_urls(&cluster, &cluster.urls()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,11 +119,11 @@ async fn a_new_advertise_url_is_taken_over_if_it_leads_to_the_node() {
     let leader = cluster.wait_leader().await;
     let changed = (leader + 1) % 3;
     let advertised = format!("http://localhost:{}", cluster.port(changed));
-    let mut expected = urls(&cluster);
+    let mut expected = cluster.urls();
     expected[changed].clone_from(&advertised);
     // The second URL belongs to another member.
     for url in [advertised, cluster.url(leader)] {
-        stop(&cluster, changed).await;
+        cluster.stop(changed).await;
         let mut env = cluster.env_of(changed);
         env.push(("ADVERTISE_URL".to_owned(), url));
         cluster.start_with(changed, &env).await;
@@ -168,11 +159,6 @@ async fn nodes_that_moved_without_new_peers_say_so() {
         })
         .await;
     }
-}
-
-fn id(status: &Value, field: &str) -> u64 {
-    let text = status[field].as_str().expect("a started node has it");
-    u64::from_str_radix(text, 16).expect("a hexadecimal number")
 }
 
 /// Opens a connection like that of another member.

@@ -63,7 +63,7 @@ async fn who_is_lost_and_who_is_back_is_told_once() {
             && !cluster.told(leader, r#""target":"bellwether_"#)
     );
     let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
-    let log = |i: usize| std::fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+    let log = |i: usize| cluster.log(i);
     let tells = |i: usize, what: String| {
         let log = &log;
         eventually(PATIENCE, move || {
@@ -102,7 +102,7 @@ async fn a_warning_that_a_peer_causes_again_and_again_does_not_flood_the_log() {
         member.send(MEMBER_PREFACE).await;
         member.hear_end().await;
     }
-    let log = std::fs::read_to_string(cluster.log_path(cluster.name(0))).expect("a log");
+    let log = cluster.log(0);
     let lines = count(&log, WARNING);
     // One line every ten seconds, on a machine that may be slow.
     assert!((1..=ATTEMPTS / 10).contains(&lines), "{lines} lines:\n{log}");

@@ -5,7 +5,6 @@
 //! node in the order. The tests therefore check only what holds for any winner.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -38,7 +37,7 @@ impl Fault {
         match self {
             Fault::Killed => lab.cluster.kill9(at),
             Fault::Paused => lab.cluster.pause(at),
-            Fault::CutOff => cut_off(lab, at).await,
+            Fault::CutOff => lab.spoil_all(at, cut()).await,
         }
     }
 
@@ -51,12 +50,6 @@ impl Fault {
                 lab.heal().await;
             }
         }
-    }
-}
-
-async fn cut_off(lab: &Lab, at: usize) {
-    for peer in lab.others(at) {
-        lab.spoil(at, peer, cut()).await;
     }
 }
 
@@ -104,7 +97,7 @@ async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
     let before = lab.term(leader).await;
     for _ in 0..FLAPS {
         let lost = lab.struck(leader, "cut").await;
-        cut_off(lab, leader).await;
+        lab.spoil_all(leader, cut()).await;
         eventually(PATIENCE, || async {
             let now = lab.struck(leader, "cut").await;
             if now >= lost + LOST_A_FLAP { Ok(()) } else { Err(format!("{now} messages lost")) }
@@ -122,7 +115,7 @@ async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
 fn expect_one_leader_a_term(cluster: &Cluster) {
     let mut leaders = BTreeMap::<u64, BTreeSet<&str>>::new();
     for i in 0..cluster.len() {
-        let log = fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+        let log = cluster.log(i);
         let terms = log.lines().filter_map(|line| line.split_once("Became LEADER for term "));
         for (_, term) in terms {
             leaders.entry(term.parse().expect("a term")).or_default().insert(cluster.name(i));
@@ -257,7 +250,7 @@ struct TakeOver {
 fn told(cluster: &Cluster, what: &str) -> Vec<String> {
     let mut told = Vec::new();
     for i in 0..cluster.len() {
-        let log = fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+        let log = cluster.log(i);
         told.extend(log.lines().filter(|line| line.contains(what)).map(str::to_owned));
     }
     told
@@ -289,14 +282,13 @@ async fn take_over(cluster: &Arc<Cluster>, writers: &Writers) -> TakeOver {
     .await;
     writers.wait_progress().await;
     let failover = writers.longest_gap(killed);
-    let term = |status: serde_json::Value| status["term"].as_u64().expect("a number");
-    let before = term(cluster.status(HIGHEST - 1).await.expect("it answers"));
+    let before = cluster.current_term(HIGHEST - 1).await;
     let (lost, leads) = (told(cluster, LOST), told(cluster, LEADS));
     let back = Instant::now();
     cluster.start(HIGHEST).await;
     settle(cluster, "highest-id").await;
     writers.wait_progress().await;
-    let after = term(cluster.status(HIGHEST).await.expect("it answers"));
+    let after = cluster.current_term(HIGHEST).await;
     TakeOver {
         gap: writers.longest_gap(back),
         failover,

@@ -5,22 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Request, eventually};
+use crate::support::{Cluster, PATIENCE, PATIENT, Request, copy_dir, eventually};
 
 const WRITES: usize = 50;
-
-pub fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a directory beside the original");
-    for entry in std::fs::read_dir(from).expect("the original is there") {
-        let entry = entry.expect("a readable entry");
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("a file type").is_dir() {
-            copy_dir(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).expect("a readable file");
-        }
-    }
-}
 
 /// Makes a copy of a node's directory.
 pub fn keep_copy(cluster: &Cluster, i: usize) -> PathBuf {
@@ -34,11 +21,6 @@ pub fn put_back(cluster: &Cluster, i: usize, copy: &Path) {
     cluster.kill9(i);
     cluster.wipe(i);
     copy_dir(copy, &cluster.data_dir(i));
-}
-
-async fn stop(cluster: &Cluster, i: usize) {
-    cluster.term(i);
-    assert_eq!(cluster.wait_exit(i).await, Some(0));
 }
 
 /// Writes keys that all running nodes acknowledge.
@@ -74,16 +56,12 @@ async fn roles(cluster: &Cluster) -> [usize; 3] {
     [leader, (leader + 1) % 3, (leader + 2) % 3]
 }
 
-async fn term(cluster: &Cluster, i: usize) -> u64 {
-    cluster.status(i).await.expect("it answers")["term"].as_u64().expect("a number")
-}
-
 /// Only the node that was down during the writes can notice the older copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     let cluster = Cluster::started(3, &[PATIENT]).await;
     let [_, restored, _] = roles(&cluster).await;
-    stop(&cluster, restored).await;
+    cluster.stop(restored).await;
     let copy = keep_copy(&cluster, restored);
     cluster.start(restored).await;
     let leader = cluster.wait_leader().await;
@@ -133,7 +111,7 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
 async fn who_has_what_the_cluster_lost_raises_the_alarm() {
     let cluster = Cluster::started(3, &[PATIENT]).await;
     let [_, restored, unaware] = roles(&cluster).await;
-    stop(&cluster, restored).await;
+    cluster.stop(restored).await;
     let copy = keep_copy(&cluster, restored);
     cluster.kill9(unaware);
     cluster.start(restored).await;
@@ -141,7 +119,7 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
     let leader = cluster.wait_leader().await;
     write(&cluster, leader).await;
 
-    let last_term = term(&cluster, has_all).await;
+    let last_term = cluster.current_term(has_all).await;
     cluster.kill9(has_all);
     put_back(&cluster, restored, &copy);
     cluster.start(restored).await;
@@ -149,7 +127,7 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
     let mut leader = cluster.wait_leader().await;
     // A node that has forgotten its vote may vote again in a term that already had a leader. The next term
     // had none.
-    while term(&cluster, leader).await <= last_term {
+    while cluster.current_term(leader).await <= last_term {
         cluster.kill9(leader);
         cluster.start(leader).await;
         leader = cluster.wait_leader().await;

@@ -1,6 +1,6 @@
 //! A full store reports that it is full, accepts requests that make it smaller, and then recovers by itself.
 
-use crate::support::{Cluster, Etcd, PATIENCE, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, Request, eventually};
 
 const QUOTA: &str = "2000000";
 
@@ -26,13 +26,9 @@ async fn a_full_store_heals_without_a_command() {
     }
     let leader = cluster.wait_leader().await;
     let revision = cluster.status(leader).await.expect("a status")["revision"].clone();
-    let compact = crate::support::Request::post(format!("/v1/compact?revision={revision}&forward=true"), "");
+    let compact = Request::post(format!("/v1/compact?revision={revision}&forward=true"), "");
     cluster.ask(leader, compact).await.expect(200);
-    eventually(PATIENCE, || async {
-        let reply = cluster.put(0, "/key/again?forward=true", &value).await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(0, Request::put("/key/again?forward=true", value.clone()), 200).await;
     cluster.wait_equal_hashes().await;
 }
 

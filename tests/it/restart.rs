@@ -202,8 +202,7 @@ async fn a_node_without_a_leader_stops_while_requests_still_wait_for_one() {
             if busy { Ok(()) } else { Err("the request has not arrived".to_owned()) }
         })
         .await;
-        cluster.term(0);
-        assert_eq!(cluster.wait_exit(0).await, Some(0));
+        cluster.stop(0).await;
     };
     // The client may get a reply or not. In both cases, the outcome is unknown.
     let (_, ()) = tokio::join!(waiting, stopping);

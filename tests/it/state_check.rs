@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::{Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually};
+use crate::support::{Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others};
 
 /// The time between two comparisons of the states.
 const INTERVAL_MS: &str = "250";
@@ -36,11 +36,7 @@ async fn lab(size: usize, interval_ms: &str) -> Cluster {
 
 /// Writes through any node. Repeats the write if a busy machine loses its leader.
 async fn write(cluster: &Cluster, i: usize, key: &str, value: &str) {
-    eventually(PATIENCE, || async {
-        let reply = cluster.put(i, &format!("/key/{key}?forward=true"), value).await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(i, Request::put(format!("/key/{key}?forward=true"), value.to_owned()), 200).await;
 }
 
 async fn expect_linearizable(cluster: &Cluster, i: usize, key: &str, value: &str) {
@@ -57,13 +53,9 @@ async fn expect_linearizable(cluster: &Cluster, i: usize, key: &str, value: &str
 
 /// Flips a bit of key 7 on one node, and checks that it is flipped.
 async fn damage(cluster: &Cluster, i: usize) {
-    let corrupt = || Request::new(http::Method::POST, "/v1/lab/corrupt/7");
+    let corrupt = Request::new(http::Method::POST, "/v1/lab/corrupt/7");
     // The row may not be in the table yet.
-    eventually(PATIENCE, || async {
-        let reply = cluster.ask(i, corrupt()).await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(i, corrupt, 200).await;
     let read = cluster.get(i, "/key/7?consistency=stale").await;
     // A comparison may have found the damage first.
     let served_damaged = read.status == 200 && read.json()["value"] == "gond";
@@ -133,10 +125,6 @@ async fn expect_go_on(cluster: &Cluster, sound: &[usize]) {
     }
 }
 
-fn others(one: usize) -> [usize; 2] {
-    [(one + 1) % 3, (one + 2) % 3]
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_follower_stops_serving_and_the_others_go_on() {
     let cluster = lab(3, INTERVAL_MS).await;
@@ -186,7 +174,7 @@ async fn a_damaged_leader_stops_serving_and_steps_aside() {
     let last = if old == a { b } else { a };
     cluster.kill9(old);
     expect_go_on(&cluster, &[last]).await;
-    let log = std::fs::read_to_string(cluster.log_path(cluster.name(odd))).expect("a log");
+    let log = cluster.log(odd);
     let (before, after) = log.split_once("ALARM").expect("it says so in its log");
     // On a busy machine, the node may have lost the leadership before the comparison.
     let lost = before.contains("Stepping down");
@@ -287,7 +275,7 @@ async fn sound_nodes_never_raise_the_alarm() {
     let mut logs = String::new();
     for i in 0..3 {
         assert_eq!(metric(&cluster, i, "bellwether_state_mismatch ", "").await, 0);
-        logs += &std::fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log");
+        logs += &cluster.log(i);
     }
     assert!(!logs.contains("ALARM") && !logs.contains("differs from"), "{logs}");
     assert!(logs.contains("installed a snapshot"), "no snapshot was needed");

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::backups::state_of;
-use crate::directories::{SOME_PAIRS, bellwether, choose, refusal, told};
+use crate::directories::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
-use crate::support::{Cluster, Files, PATIENCE, Request, eventually, free_ports};
+use crate::support::{
+    self, Cluster, Files, PATIENCE, Request, as_user, bellwether, eventually, free_ports, told,
+};
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/takeover").join(file)
@@ -18,11 +20,7 @@ fn path(file: &str) -> PathBuf {
 
 /// Unpacks the data directories of etcd's members. Each node has its own data in one of them.
 fn unpack(name: &str, cluster: &Cluster) {
-    let data = cluster.data_dir(0);
-    let (archive, dir) =
-        (path(&format!("{name}.tar.gz")), data.parent().expect("the directory of the cluster"));
-    let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir).status();
-    assert!(unpacked.expect("tar runs").success(), "tests/it/takeover/make creates {}", archive.display());
+    support::unpack(&path(&format!("{name}.tar.gz")), cluster);
 }
 
 fn settings(cluster: &Cluster, i: usize) -> Vec<(String, String)> {
@@ -146,9 +144,8 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     answers_like_etcd(&cluster, "three-members").await;
     let leader = cluster.wait_leader().await;
     // The password of root is root.
-    let as_root = |request: Request| request.header("authorization", "Basic cm9vdDpyb290");
-    cluster.ask(leader, as_root(Request::put("/key/new", "1"))).await.expect(200);
-    cluster.ask(leader, as_root(Request::post("/v3/auth/disable", "{}"))).await.expect(200);
+    cluster.ask(leader, as_user(Request::put("/key/new", "1"), "root")).await.expect(200);
+    cluster.ask(leader, as_user(Request::post("/v3/auth/disable", "{}"), "root")).await.expect(200);
     cluster.wait_equal_hashes().await;
 }
 

@@ -7,10 +7,6 @@ use crate::support::{Cluster, PATIENCE, Request};
 /// Much longer than the election timeout of these clusters.
 const STALL_MS: u64 = 3_000;
 
-async fn term(cluster: &Cluster, node: usize) -> u64 {
-    cluster.status(node).await.expect("it answers")["term"].as_u64().expect("a number")
-}
-
 /// Keeps one thread of the leader busy. Returns the term of the cluster before and after that, and the status
 /// of a write through a follower in the meantime.
 async fn stall_leader(thread: &str, env: &[(&str, &str)]) -> (u64, u64, u16) {
@@ -18,7 +14,7 @@ async fn stall_leader(thread: &str, env: &[(&str, &str)]) -> (u64, u64, u16) {
     let cluster = Cluster::started(3, &env).await;
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
-    let before = term(&cluster, follower).await;
+    let before = cluster.current_term(follower).await;
     // The first write opens the follower's connection to the leader. A new connection would have to wait.
     cluster.put(follower, "/key/a?forward=true", "0").await.expect(200);
     let stall = json!({"thread": thread, "ms": STALL_MS}).to_string();
@@ -30,7 +26,7 @@ async fn stall_leader(thread: &str, env: &[(&str, &str)]) -> (u64, u64, u16) {
     let written = cluster.put(follower, "/key/a?forward=true&timeout=1s", "1").await;
     stalled.await.expect("no panic").expect("answered").expect(200);
     cluster.wait_leader().await;
-    (before, term(&cluster, follower).await, written.status.as_u16())
+    (before, cluster.current_term(follower).await, written.status.as_u16())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,7 +79,7 @@ async fn a_long_apply_elects_nobody_and_holds_up_no_reads() {
         let txn = Request::post("/v3/kv/txn", json!({"success": puts}).to_string());
         cluster.ask(leader, txn).await.expect(200);
     }
-    let before = term(&cluster, leader).await;
+    let before = cluster.current_term(leader).await;
     let all = json!({"key": base64("k"), "rangeEnd": base64("l")}).to_string();
     let delete = Request::post("/v3/kv/deleterange", all).timeout(PATIENCE).send(cluster.port(leader));
     let deleted = tokio::spawn(delete);
@@ -94,6 +90,6 @@ async fn a_long_apply_elects_nobody_and_holds_up_no_reads() {
     }
     let reply = deleted.await.expect("no panic").expect("answered").expect(200).json();
     assert_eq!(reply["deleted"], KEYS.to_string());
-    assert_eq!(term(&cluster, leader).await, before);
+    assert_eq!(cluster.current_term(leader).await, before);
     cluster.wait_equal_hashes().await;
 }

@@ -120,14 +120,8 @@ fn revocations(certs: &Certs, serials: &[u64], next_update: i32) -> CertificateR
     list.signed_by(&issuer(certs, "ca")).expect("signed")
 }
 
-/// Replaces a file at once, so that no node reads half of it.
-fn replace(certs: &Certs, file: &str, content: impl AsRef<[u8]>) {
-    fs::write(certs.path("new"), content).expect("written");
-    fs::rename(certs.path("new"), certs.path(file)).expect("renamed");
-}
-
 fn revoke(certs: &Certs, serials: &[u64]) {
-    replace(certs, "revoked.crl", revocations(certs, serials, 2126).pem().expect("a list"));
+    certs.replace("revoked.crl", revocations(certs, serials, 2126).pem().expect("a list"));
 }
 
 /// Certificates for a node that requires certificates from clients.
@@ -195,7 +189,7 @@ async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
     });
     make(&certs, "client", Some("between"), |_| {});
     append(&certs, "client.crt", "between.crt");
-    replace(&certs, "revoked.crl", revocations(&certs, &[77], 2021).der());
+    certs.replace("revoked.crl", revocations(&certs, &[77], 2021).der());
     let cluster = Cluster::new(1, &[]).with_tls(certs, Some("good"));
     cluster.start_all().await;
     ask(&cluster, Some("client"), "h2").await.expect("not revoked yet");
@@ -205,7 +199,7 @@ async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
         if warned { Ok(()) } else { Err("no warning".to_owned()) }
     })
     .await;
-    replace(cluster.certs(), "revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
+    cluster.certs().replace("revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
     eventually(PATIENCE, || async {
         match ask(&cluster, Some("client"), "h2").await {
             Ok(()) => Err("it is still accepted".to_owned()),
@@ -237,7 +231,7 @@ async fn a_connection_ends_when_its_certificate_is_revoked_and_others_stay() {
 /// Waits until every node has reloaded its certificates this many times since its start.
 async fn wait_reloaded(cluster: &Cluster, times: usize) {
     eventually(PATIENCE, || async {
-        let logs = (0..3).map(|i| fs::read_to_string(cluster.log_path(cluster.name(i))).expect("a log"));
+        let logs = (0..3).map(|i| cluster.log(i));
         let behind = logs.filter(|log| log.matches("Certificates were reloaded").count() < times).count();
         if behind == 0 { Ok(()) } else { Err(format!("{behind} nodes have not read them")) }
     })
@@ -342,16 +336,16 @@ async fn no_write_has_an_unknown_outcome_when_members_get_a_new_ca() {
     for round in 0..3 {
         let (certs, new) = (cluster.certs(), Certs::make());
         let (old_ca, new_ca) = (read(certs, "peer-ca.crt"), read(&new, "peer-ca.crt"));
-        replace(certs, "peer-ca.crt", format!("{old_ca}\n{new_ca}"));
+        certs.replace("peer-ca.crt", format!("{old_ca}\n{new_ca}"));
         wait_reloaded(&cluster, 3 * round + 1).await;
         for node in ["node-1", "node-2", "node-3"] {
             for file in [format!("{node}.peer.key"), format!("{node}.peer.crt")] {
-                replace(certs, &file, read(&new, &file));
+                certs.replace(&file, read(&new, &file));
             }
         }
         wait_reloaded(&cluster, 3 * round + 2).await;
         writers.wait_answers().await;
-        replace(certs, "peer-ca.crt", &new_ca);
+        certs.replace("peer-ca.crt", &new_ca);
         wait_reloaded(&cluster, 3 * round + 3).await;
         writers.wait_answers().await;
     }

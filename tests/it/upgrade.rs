@@ -6,14 +6,12 @@ use std::sync::Arc;
 use bellwether_client::{Client, Value, WriteOptions};
 use serde_json::json;
 
-use crate::directories::{bellwether, told};
 use crate::released::data::opened;
-use crate::support::{Cluster, PATIENCE, Settings, Workload, eventually};
+use crate::support::{Cluster, PATIENCE, Settings, Workload, bellwether, eventually, told};
 
 /// Runs a command of the present version, which must succeed.
 fn run(cluster: &Cluster, command: &str) -> String {
-    let urls: Vec<String> = (0..cluster.len()).map(|i| cluster.url(i)).collect();
-    let endpoints = format!("--endpoint={}", urls.join(","));
+    let endpoints = format!("--endpoint={}", cluster.urls().join(","));
     let output = bellwether(&[command.split(' ').collect(), vec![&endpoints[..]]].concat());
     assert!(output.status.success(), "{command}: {output:?}");
     told(&output)
@@ -55,7 +53,7 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
         } else {
             let options =
                 WriteOptions { idempotency_key: Some("mine".to_owned()), ..WriteOptions::default() };
-            let client = Client::new((0..3).map(|i| cluster.url(i))).expect("endpoints");
+            let client = Client::new(cluster.urls()).expect("endpoints");
             client.put("keyed", Value::string("v"), &options).await.expect("written");
         }
         uses_format(&cluster, 5).await;

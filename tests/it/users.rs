@@ -16,14 +16,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, as_user, eventually};
 
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-
-/// Each user's password is the user's name.
-fn as_user(request: Request, name: &str) -> Request {
-    request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}"))))
-}
 
 async fn call(cluster: &Cluster, i: usize, name: &str, path: &str, body: Value) -> Reply {
     let request = Request::post(format!("/v3/{path}"), body.to_string());

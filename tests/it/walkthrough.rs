@@ -53,7 +53,7 @@ async fn steps_1_to_8_with_150_ms_between_the_nodes() {
 async fn follow_the_chapter(cluster: &Cluster, restart: impl Future<Output = ()>) {
     // Step 1 has started the cluster. Step 2: ask every node.
     let observer = Observer::start(&cluster.ports());
-    let first_term = cluster.status(0).await.expect("answers")["term"].as_u64().expect("a number");
+    let first_term = cluster.current_term(0).await;
     for (i, role) in [(0, "leader"), (1, "follower"), (2, "follower")] {
         let expected = json!({
             "nodeId": cluster.name(i), "role": role, "term": first_term, "leaderId": "node-1",

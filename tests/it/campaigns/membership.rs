@@ -232,12 +232,7 @@ impl Episode {
         let strikes = choose_strikes(&mut self.rng, &nodes);
         self.strike(strikes, leaving).await;
         for i in &new {
-            eventually(PATIENCE, || async {
-                let ready = self.cluster.send(*i, Request::get("/readyz")).await;
-                let ready = ready.map_err(|error| error.to_string())?;
-                if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
-            })
-            .await;
+            self.cluster.send_until(*i, Request::get("/readyz"), 200).await;
         }
         self.members.extend(new);
     }

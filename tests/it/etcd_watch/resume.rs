@@ -211,7 +211,7 @@ async fn a_snapshot_under_open_watches_skips_nothing() {
             next += 1;
         }
     }
-    let log = std::fs::read_to_string(cluster.log_path(cluster.name(stopped))).expect("a log");
+    let log = cluster.log(stopped);
     assert!(log.contains("installed a snapshot"), "no snapshot was needed");
     cluster.wait_equal_hashes().await;
 }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Certs, Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, eventually};
+use crate::support::{
+    Certs, Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, eventually, id,
+};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -142,11 +143,6 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
     }
 }
 
-fn id(status: &Value, field: &str) -> u64 {
-    let text = status[field].as_str().expect("a started node has it");
-    u64::from_str_radix(text, 16).expect("a hexadecimal number")
-}
-
 /// Wrong headers and a missing one, each with a description.
 async fn wrong_headers(cluster: &Cluster, node: usize) -> Vec<(&'static str, Option<pb::Header>)> {
     let status = cluster.status(node).await.expect("answers");
@@ -208,7 +204,7 @@ async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
         let answer = call(cluster.port(other), &peer_path("Vote"), GRPC, message).await;
         assert!(!answer.expect("answered").is_success());
     }
-    let log = std::fs::read_to_string(cluster.log_path(cluster.name(other))).expect("a log");
+    let log = cluster.log(other);
     assert!(log.contains("copy of another node's data directory"), "no alarm:\n{log}");
     peace.expect_untouched(&cluster, "a copy's calls").await;
 }

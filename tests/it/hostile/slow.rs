@@ -134,11 +134,7 @@ async fn replies_that_nobody_reads_are_bounded() {
     println!("{DEAF_READERS} deaf readers: {} MiB", grown >> 20);
     drop(deaf);
     // The memory is free again.
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(leader, "/v1/keys?prefix=large/").await;
-        if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.ask_until(leader, Request::get("/v1/keys?prefix=large/"), 200).await;
     peace.expect_kept(&cluster, "deaf readers").await;
 }
 
@@ -285,7 +281,7 @@ async fn connections_leave_the_log_the_files_it_needs() {
     let cluster = Cluster::new(1, &[("LOG_SEGMENT_BYTES", "65536")]).with_max_files(FEW_FILES);
     cluster.start_all().await;
     cluster.wait_leader().await;
-    let log = std::fs::read_to_string(cluster.log_path(cluster.name(0))).expect("a log");
+    let log = cluster.log(0);
     assert!(log.contains("may open only 512 files"), "{log}");
     let mut crowd = Vec::new();
     for _ in 0..MANY_CONNECTIONS {

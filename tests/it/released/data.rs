@@ -1,13 +1,10 @@
 //! The data of released versions: the present program opens a copy, and finds everything.
 
-use std::process::Command;
-
-use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{COMMITS, path, read};
-use crate::support::{Cluster, Request};
+use crate::support::{Cluster, Request, as_user, unpack};
 
 /// A question about the data, and the reply of the version that wrote the data.
 #[derive(Deserialize)]
@@ -36,10 +33,6 @@ impl Question {
     }
 }
 
-fn as_user(request: Request, name: &str) -> Request {
-    request.header("authorization", format!("Basic {}", BASE64.encode(format!("{name}:{name}"))))
-}
-
 /// Whether `found` has everything in `expected`. Objects may have more fields, and lists may have another
 /// order.
 fn has_all(expected: &Value, found: &Value) -> bool {
@@ -58,10 +51,7 @@ fn has_all(expected: &Value, found: &Value) -> bool {
 /// Unpacks the directories of three nodes. The nodes start on other ports than before.
 pub async fn opened(commit: &str) -> Cluster {
     let cluster = Cluster::new(3, &[]);
-    let (archive, data) = (path(&format!("{commit}.tar.gz")), cluster.data_dir(0));
-    let dir = data.parent().expect("the directory of the cluster");
-    let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir).status();
-    assert!(unpacked.expect("tar runs").success(), "tests/it/released/make creates {}", archive.display());
+    unpack(&path(&format!("{commit}.tar.gz")), &cluster);
     cluster.start_all().await;
     cluster.wait_leader().await;
     cluster

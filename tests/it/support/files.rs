@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::process::Command;
+
+use super::Cluster;
 
 /// The files below a directory, by their relative paths.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -102,4 +105,29 @@ impl Files {
         }
         (all.into_iter().map(|mishap| vec![mishap]).collect(), pairs)
     }
+}
+
+pub fn copy_dir(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a directory beside the original");
+    for entry in std::fs::read_dir(from).expect("the original is there") {
+        let entry = entry.expect("a readable entry");
+        let target = to.join(entry.file_name());
+        if entry.file_type().expect("a file type").is_dir() {
+            copy_dir(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).expect("a readable file");
+        }
+    }
+}
+
+/// Unpacks an archive of data directories into the directory of the cluster.
+pub fn unpack(archive: &Path, cluster: &Cluster) {
+    let data = cluster.data_dir(0);
+    let dir = data.parent().expect("the directory of the cluster");
+    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).status();
+    assert!(
+        unpacked.expect("tar runs").success(),
+        "the script `make` beside it creates {}",
+        archive.display()
+    );
 }

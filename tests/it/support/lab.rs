@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, Request};
+use super::{Cluster, Request, others};
 
 /// A cluster with a laboratory.
 pub struct Lab {
@@ -27,6 +27,13 @@ impl Lab {
         self.cluster.ask(at, Request::put(target, rules.to_string())).await.expect(200);
     }
 
+    /// Sets the faults of all messages between the node `at` and its peers.
+    pub async fn spoil_all(&self, at: usize, rules: Value) {
+        for peer in others(at) {
+            self.spoil(at, peer, rules.clone()).await;
+        }
+    }
+
     pub async fn heal(&self) {
         for i in 0..self.cluster.len() {
             self.cluster.ask(i, Request::delete("/v1/lab/network")).await.expect(200);
@@ -46,12 +53,11 @@ impl Lab {
     }
 
     pub async fn term(&self, i: usize) -> u64 {
-        let status = self.cluster.status(i).await.expect("the node answers");
-        status["term"].as_u64().expect("a number")
+        self.cluster.current_term(i).await
     }
 
     pub fn others(&self, one: usize) -> [usize; 2] {
-        [(one + 1) % 3, (one + 2) % 3]
+        others(one)
     }
 
     /// Expects a healthy cluster: one leader on which all nodes agree, equal states, and successful writes.

@@ -8,11 +8,15 @@ mod lab;
 mod measure;
 mod observer;
 mod peace;
+mod program;
 mod raw;
 mod up;
 mod watch;
 
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::Value;
 
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
@@ -20,11 +24,12 @@ pub use bellwether_testkit::{
 };
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
-pub use files::{Files, Loss, Mishap};
+pub use files::{Files, Loss, Mishap, copy_dir, unpack};
 pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::Observer;
 pub use peace::Peace;
+pub use program::{bellwether, client, told};
 pub use raw::Raw;
 pub use up::Up;
 pub use watch::Watch;
@@ -52,4 +57,20 @@ pub fn env_number(name: &str, default: u64) -> u64 {
 pub fn seed() -> u64 {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     env_number("TEST_SEED", clock.as_secs())
+}
+
+/// The other two nodes of a cluster of three.
+pub fn others(one: usize) -> [usize; 2] {
+    [(one + 1) % 3, (one + 2) % 3]
+}
+
+/// The id of a member or of the cluster, from a node's status.
+pub fn id(status: &Value, field: &str) -> u64 {
+    let text = status[field].as_str().expect("a started node has it");
+    u64::from_str_radix(text, 16).expect("a hexadecimal number")
+}
+
+/// Sends the request as this user, whose password is the name.
+pub fn as_user(request: Request, name: &str) -> Request {
+    request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}"))))
 }
