@@ -10,12 +10,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bellwether_testkit::Request;
 use http::Method;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::{Failures, authority, host};
-use crate::http::{Login, Request};
+use crate::cluster::{Failures, host};
+use crate::http::{Login, send, send_as};
 use crate::plan::Plan;
 use crate::tally::Tally;
 use crate::trace;
@@ -102,9 +103,8 @@ impl Guests {
     /// Sends a change of the users. Returns whether the change is in effect, now or from an earlier attempt.
     async fn change(&self, rng: &mut SmallRng, path: &str, body: &str) -> bool {
         let node = rng.random_range(0..self.nodes);
-        let mut request = Request::new(Method::POST, format!("/v3/auth/{path}"));
-        request.body = body.to_owned();
-        let reply = request.send(&authority(node), TIMEOUT).await;
+        let request = Request::post(format!("/v3/auth/{path}"), body.to_owned());
+        let reply = send(node, request, TIMEOUT).await;
         let found_done = ["already exists", "permission is not granted"];
         let done = reply.as_ref().is_ok_and(|reply| {
             reply.status == 200 || found_done.iter().any(|words| reply.text().contains(words))
@@ -124,11 +124,11 @@ impl Guests {
             pause(&mut rng).await;
             let (node, is_forbidden, key) =
                 (rng.random_range(0..self.nodes), self.is_forbidden.get(), self.key());
-            let mut request = Request::new(Method::PUT, format!("/key/{key}?forward=true&timeout=1500ms"));
-            request.body = "1".to_owned();
-            let reply = request.by(Login::Guest).send(&authority(node), TIMEOUT).await;
+            let request =
+                Request::new(Method::PUT, format!("/key/{key}?forward=true&timeout=1500ms")).body("1");
+            let reply = send_as(Login::Guest, node, request, TIMEOUT).await;
             let Ok(reply) = reply else { continue };
-            trace::event(|| format!("the guest's write through {}: {}", host(node), reply.status));
+            trace::event(|| format!("the guest's write through {}: {}", host(node), reply.status.as_u16()));
             if reply.status == 200 && is_forbidden {
                 let why = format!("{} let the guest write, who may not any more", host(node));
                 self.failures.borrow_mut().push(why);

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bellwether_testkit::Request;
 use serde_json::Value;
 
-use crate::cluster::{Failures, authority, host};
-use crate::http::Request;
+use crate::cluster::{Failures, host};
+use crate::http::send;
 use crate::plan::Plan;
 use crate::trace::{self, Leaders};
 use crate::workload::Workload;
@@ -58,8 +59,8 @@ impl Observer {
     }
 
     async fn look(&mut self, node: usize) -> Option<Value> {
-        let reply = Request::get("/status?limit=0").send(&authority(node), ANSWER_TIMEOUT).await.ok()?;
-        let status = reply.json();
+        let reply = send(node, Request::get("/status?limit=0"), ANSWER_TIMEOUT).await.ok()?;
+        let status = reply.json_or_null();
         if status["role"] == "leader" {
             let member = status["memberId"].as_str().unwrap_or("?").to_owned();
             self.leaders.entry(status["term"].as_u64()?).or_default().insert(member);
@@ -162,7 +163,7 @@ fn check_status(status: &Value, nodes: usize) -> Result<(), String> {
 async fn equal_hashes(nodes: usize) -> Result<(), String> {
     let mut hashes = Vec::new();
     for node in 0..nodes {
-        let reply = Request::get("/v1/state-hash").send(&authority(node), ANSWER_TIMEOUT).await;
+        let reply = send(node, Request::get("/v1/state-hash"), ANSWER_TIMEOUT).await;
         let reply = reply.map_err(|why| format!("no hash from {}: {why:?}", host(node)))?;
         if reply.status != 200 {
             return Err(format!("no hash from {}: {}", host(node), reply.text()));

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bellwether_testkit::Request;
 use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::cluster::{authority, host};
-use crate::http::Request;
+use crate::cluster::host;
+use crate::http::send;
 use crate::plan::{Plan, Spoilt};
 use crate::trace;
 use crate::workload::Workload;
@@ -94,8 +95,8 @@ impl Lab {
         let body = json!({"send": rules, "receive": rules}).to_string();
         for other in (0..self.nodes).filter(|other| *other != node) {
             let target = format!("/v1/lab/network/{}", host(other));
-            let request = Request { body: body.clone(), ..Request::new(Method::PUT, target) };
-            let status = request.send(&authority(node), ANSWER_TIMEOUT).await.map(|reply| reply.status);
+            let request = Request::new(Method::PUT, target).body(body.clone());
+            let status = send(node, request, ANSWER_TIMEOUT).await.map(|reply| reply.status);
             trace::event(|| format!("lab: {} to {} {spoilt:?}: {status:?}", host(node), host(other)));
         }
     }
@@ -104,9 +105,9 @@ impl Lab {
     async fn heal_links(&self, nodes: &BTreeSet<usize>) -> BTreeSet<usize> {
         let mut left = BTreeSet::new();
         for node in nodes {
-            let request = Request::new(Method::DELETE, "/v1/lab/network");
-            match request.send(&authority(*node), ANSWER_TIMEOUT).await {
-                Ok(reply) if reply.status == 200 => self.count(*node, &reply.json()),
+            let request = Request::delete("/v1/lab/network");
+            match send(*node, request, ANSWER_TIMEOUT).await {
+                Ok(reply) if reply.status == 200 => self.count(*node, &reply.json_or_null()),
                 _ => drop(left.insert(*node)),
             }
         }

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use bellwether_testkit::Request;
 use http::Method;
 use tokio::task::JoinSet;
 
-use crate::cluster::authority;
-use crate::http::Request;
+use crate::http::send;
 use crate::trace;
 
 /// The pause after a write that has failed.
@@ -40,8 +40,8 @@ pub async fn check(Commits { from, within, attempt }: Commits, nodes: usize) -> 
 
 async fn write_until_committed(node: usize, attempt: Duration) {
     let target = format!("/key/alive?timeout={}ms", attempt.as_millis());
-    let write = Request { body: "1".to_owned(), ..Request::new(Method::PUT, target) };
-    while !write.clone().send(&authority(node), attempt).await.is_ok_and(|reply| reply.status == 200) {
+    let write = Request::new(Method::PUT, target).body("1");
+    while !send(node, write.clone(), attempt).await.is_ok_and(|reply| reply.status == 200) {
         tokio::time::sleep(AGAIN).await;
     }
 }

@@ -6,12 +6,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bellwether_testkit::Request;
 use http::Method;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::{authority, host};
-use crate::http::Request;
+use crate::cluster::host;
+use crate::http::send;
 use crate::plan::{Plan, Removals};
 use crate::trace;
 use crate::workload::Workload;
@@ -31,7 +32,7 @@ pub async fn add_member(url: &str, founders: usize) {
     for through in (0..founders).cycle() {
         change(Method::POST, format!("/v1/members?url={url}&timeout=1500ms"), through).await;
         // The outcome of the change may be unknown.
-        let members = Request::get("/v1/members").send(&authority(through), TIMEOUT).await;
+        let members = send(through, Request::get("/v1/members"), TIMEOUT).await;
         if members.is_ok_and(|members| members.text().contains(url)) {
             return;
         }
@@ -58,7 +59,7 @@ async fn remove(node: usize, through: usize) {
 
 async fn change(method: Method, target: String, through: usize) {
     let told = format!("{method} {target} through {}", host(through));
-    let reply = Request::new(method, target).send(&authority(through), TIMEOUT).await;
+    let reply = send(through, Request::new(method, target), TIMEOUT).await;
     let status = reply.map(|reply| reply.status);
     trace::event(|| format!("{told}: {status:?}"));
 }

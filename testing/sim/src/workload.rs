@@ -1,8 +1,7 @@
 //! Clients that read, write, delete and compare through the HTTP API, and record the answers. Linearizable
 //! reads and all writes go to the checker, and other reads go to [`Facts`].
 //!
-//! Every client uses random nodes and lets them forward its requests. The clients use one set of keys after
-//! another, so that the checker can decide the history of each key quickly.
+//! Keys, values and requests are those of [`bellwether_testkit::workload`].
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -10,17 +9,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_check::{Action, Call, Condition, Outcome, Recorder, Seen};
+use bellwether_testkit::workload::{self, KEYS_AT_ONCE, Turns, key_name, outcome};
+use bellwether_testkit::{Failure, Reply, Request};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::{authority, host};
+use crate::cluster::host;
 use crate::facts::{Facts, Found};
-use crate::http::{Failure, Login, Reply, Request};
+use crate::http::send;
 use crate::plan::Plan;
 use crate::trace;
 
-/// The number of keys in use at one time. There are few, so that clients compete for them.
-const KEYS_AT_ONCE: u64 = 4;
 /// The number of operations before the clients move to the next keys.
 const OPS_A_WINDOW: u64 = KEYS_AT_ONCE * 100;
 /// The longest pause between two operations of one client.
@@ -70,7 +69,7 @@ pub struct Workload {
     /// The longest time that servers may wait, in the form of a query parameter.
     deadline: String,
     stopped: Cell<bool>,
-    issued: Cell<u64>,
+    turns: Turns,
     /// The simulated times at which a majority had acknowledged a write.
     acknowledged: RefCell<Vec<Duration>>,
 }
@@ -84,7 +83,7 @@ impl Workload {
             nodes,
             deadline: format!("{}ms", plan.deadline.as_millis()),
             stopped: Cell::default(),
-            issued: Cell::default(),
+            turns: Turns::new(OPS_A_WINDOW),
             acknowledged: RefCell::default(),
         }
     }
@@ -98,7 +97,7 @@ impl Workload {
     }
 
     pub fn issued(&self) -> u64 {
-        self.issued.get()
+        self.turns.issued()
     }
 
     /// The number of writes that a majority has acknowledged.
@@ -110,20 +109,13 @@ impl Workload {
         self.acknowledged.borrow().iter().any(|at| span.contains(at))
     }
 
-    /// Returns a new number, which selects the next action of a client and is also the value that it writes.
-    fn turn(&self) -> u64 {
-        let turn = self.issued.get();
-        self.issued.set(turn + 1);
-        turn
-    }
-
     /// Runs one client until [`Workload::stop`].
     pub async fn client(self: Rc<Self>, seed: u64, id: u32) {
         let mut rng = SmallRng::seed_from_u64(seed ^ CLIENT_SALT ^ u64::from(id) << 32);
         let mut last_seen = 0;
         while !self.is_stopped() {
-            let turn = self.turn();
-            let key = turn / OPS_A_WINDOW * KEYS_AT_ONCE + rng.random_range(0..KEYS_AT_ONCE);
+            let turn = self.turns.take();
+            let key = self.turns.keys_at(turn).start + rng.random_range(0..KEYS_AT_ONCE);
             let node = rng.random_range(0..self.nodes);
             match random_operation(&mut rng, turn, last_seen, self.facts.newest()) {
                 Operation::Look(look) => self.look(node, key, look).await,
@@ -140,8 +132,7 @@ impl Workload {
 
     /// Reads every key through `node`, linearizably. An error names the key that could not be read.
     pub async fn read_everything(&self, node: usize) -> Result<(), String> {
-        let windows = self.issued.get() / OPS_A_WINDOW + 1;
-        for key in 0..windows * KEYS_AT_ONCE {
+        for key in self.turns.keys() {
             let outcome = self.call(LAST_READER, node, key, Action::Get, Ack::Quorum).await;
             if !matches!(outcome, Outcome::Read(_)) {
                 return Err(format!("the last read of key {key} through {}: {outcome:?}", host(node)));
@@ -152,8 +143,8 @@ impl Workload {
 
     /// Writes through `node`. The write must be acknowledged.
     pub async fn write_afresh(&self, node: usize) -> Result<(), String> {
-        let turn = self.turn();
-        let key = turn / OPS_A_WINDOW * KEYS_AT_ONCE;
+        let turn = self.turns.take();
+        let key = self.turns.keys_at(turn).start;
         match self.call(LAST_READER, node, key, Action::put(turn), Ack::Quorum).await {
             Outcome::Done { .. } => Ok(()),
             other => Err(format!("the last write through {}: {other:?}", host(node))),
@@ -161,9 +152,9 @@ impl Workload {
     }
 
     async fn call(&self, client: u32, node: usize, key: u64, action: Action, ack: Ack) -> Outcome {
-        let key = name(key);
+        let key = key_name(key);
         let op = self.recorder.begin(client, &key, action);
-        let reply = self.request(&key, action, ack).send(&authority(node), TIMEOUT).await;
+        let reply = send(node, self.request(&key, action, ack), TIMEOUT).await;
         let told = outcome(action, &reply);
         let note = note(node, &reply);
         trace::event(|| format!("{key} {action:?} {ack:?} -> {told:?} ({note})"));
@@ -179,13 +170,13 @@ impl Workload {
 
     fn request(&self, key: &str, action: Action, ack: Ack) -> Request {
         let deadline = if ack == Ack::All { ALL_DEADLINE } else { &self.deadline };
-        let Call { method, mut target, header, body } = Call::new(key, action, deadline);
+        let mut call = Call::new(key, action, deadline);
         match ack {
             Ack::Quorum => {}
-            Ack::Leader => target.push_str("&ack=leader"),
-            Ack::All => target.push_str("&ack=all"),
+            Ack::Leader => call.target.push_str("&ack=leader"),
+            Ack::All => call.target.push_str("&ack=all"),
         }
-        Request { method, target, header, body, login: Login::Root }
+        workload::request(call)
     }
 
     /// Records the facts about changes that a reply contains, in addition to the history for the checker.
@@ -211,7 +202,7 @@ impl Workload {
     }
 
     async fn look(&self, node: usize, key: u64, look: Look) {
-        let key = name(key);
+        let key = key_name(key);
         let shown_before = self.facts.shown_by(node);
         let newest = self.facts.newest();
         let deadline = &self.deadline;
@@ -221,11 +212,15 @@ impl Workload {
             Look::Old(revision) => format!("/key/{key}?revision={revision}&timeout={deadline}"),
             Look::List => format!("/v1/keys?prefix=register-&limit=1000&timeout={deadline}"),
         };
-        let reply = Request::get(path).send(&authority(node), TIMEOUT).await;
+        let reply = send(node, Request::get(path), TIMEOUT).await;
         let told_by = format!("{look:?} ({})", note(node, &reply));
         trace::event(|| format!("{key} {told_by}"));
         let Ok(reply) = reply else { return };
-        assert!(may_answer(look, reply.status), "an unexpected answer to {told_by}: {}", reply.text());
+        assert!(
+            may_answer(look, reply.status.as_u16()),
+            "an unexpected answer to {told_by}: {}",
+            reply.text()
+        );
         if let Some(at) = reply.store_revision().filter(|_| reply.status == 200) {
             self.facts.note_local_read(node, shown_before, at, &told_by);
         }
@@ -245,8 +240,8 @@ impl Workload {
     }
 
     fn learn_read(&self, reply: &Reply, key: &str, learn: impl FnOnce(&Facts, Found)) {
-        let body = reply.json();
-        match (reply.status, body["value"].as_u64(), reply.etag()) {
+        let body = reply.json_or_null();
+        match (reply.status.as_u16(), body["value"].as_u64(), reply.etag()) {
             (200, Some(value), Some(revision)) => learn(&self.facts, Some((value, revision))),
             (404, ..) => learn(&self.facts, None),
             (200, ..) => panic!("a read of {key} found no value with a revision: {body}"),
@@ -255,23 +250,18 @@ impl Workload {
     }
 
     fn learn_list(&self, reply: &Reply, shown_before: u64, told_by: &str) {
-        let body = reply.json();
+        let body = reply.json_or_null();
         let revision = body["revision"].as_u64().expect("a listing says its revision");
         let rows = body["keys"].as_array().expect("a listing has rows");
         let find = |key: &str| rows.iter().find(|row| row["key"] == *key);
         // Earlier keys no longer change, so further listings need not check them again.
-        let window = self.issued.get() / OPS_A_WINDOW;
-        for key in window * KEYS_AT_ONCE..(window + 1) * KEYS_AT_ONCE {
-            let key = name(key);
+        for key in self.turns.keys_at(self.issued()) {
+            let key = key_name(key);
             let found = find(&key).and_then(|row| Some((row["value"].as_u64()?, row["revision"].as_u64()?)));
             self.facts.saw_at(revision, &key, found, told_by.to_owned());
             self.facts.saw_at_least(shown_before, &key, found, told_by.to_owned());
         }
     }
-}
-
-fn name(key: u64) -> String {
-    format!("register-{key}")
 }
 
 /// Whether a node may answer this read with this status.
@@ -291,7 +281,7 @@ fn may_answer(look: Look, status: u16) -> bool {
 
 fn note(node: usize, reply: &Result<Reply, Failure>) -> String {
     match reply {
-        Ok(reply) => format!("{}, {}", host(node), reply.status),
+        Ok(reply) => format!("{}, {}", host(node), reply.status.as_u16()),
         Err(failure) => format!("{}, {failure}", host(node)),
     }
 }
@@ -312,14 +302,5 @@ fn random_operation(rng: &mut SmallRng, turn: u64, last_seen: u64, newest: u64) 
         78..85 => quorum(put(Some(Condition::Revision(last_seen)))),
         85..92 => quorum(put(Some(Condition::Absent))),
         _ => quorum(Action::delete()),
-    }
-}
-
-/// The outcome of a reply. An answer that no client of this API should have to understand ends the history.
-fn outcome(action: Action, reply: &Result<Reply, Failure>) -> Outcome {
-    match reply {
-        Ok(reply) => bellwether_check::outcome(action, reply.status, reply.etag(), &reply.json())
-            .unwrap_or_else(|why| panic!("{why}")),
-        Err(failure) => failure.outcome(),
     }
 }
