@@ -1,51 +1,38 @@
-//! The tools that all integration tests share.
+//! The tools that all integration tests share: those of `bellwether_testkit`, and those that only these tests
+//! need.
 
-mod certs;
-mod cluster;
 mod detour;
 mod etcd;
 mod files;
-mod http;
 mod lab;
 mod measure;
 mod observer;
 mod peace;
-mod ports;
-mod process;
+mod program;
 mod raw;
-mod rng;
-mod sse;
 mod up;
 mod watch;
-mod workload;
 
-use std::future::Future;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use certs::Certs;
-pub use cluster::Cluster;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::Value;
+
+pub use bellwether_testkit::{
+    Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
+    eventually, free_ports,
+};
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
-pub use files::{Files, Loss, Mishap};
-pub use http::{Failure, Reply, Request, Session};
+pub use files::{Files, Loss, Mishap, copy_dir, unpack};
 pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::Observer;
 pub use peace::Peace;
-pub use ports::free_ports;
-pub use process::Process;
+pub use program::{bellwether, client, told};
 pub use raw::Raw;
-pub use rng::Rng;
-pub use sse::Events;
 pub use up::Up;
 pub use watch::Watch;
-pub use workload::{Settings, Workload};
-
-/// The time after which a test gives up, even on a loaded machine. It is long, but only a failing test waits
-/// for its end.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// The time between two checks of a condition.
-const POLL: Duration = Duration::from_millis(20);
 
 /// Lets only one test run at a time among those that keep the machine busy. Otherwise they would disturb each
 /// other's elections.
@@ -57,28 +44,6 @@ pub async fn alone() -> tokio::sync::MutexGuard<'static, ()> {
 /// A setting for these tests. On a machine that is busy on purpose, a node that gets no processor time for a
 /// second is not a lost leader.
 pub const PATIENT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "3000");
-
-/// Repeats `attempt` until it succeeds. At the deadline, panics with its last error.
-#[track_caller]
-pub fn eventually<T, F, Fut>(deadline: Duration, mut attempt: F) -> impl Future<Output = T>
-where
-    F: FnMut() -> Fut,
-    Fut: Future<Output = Result<T, String>>,
-{
-    let caller = std::panic::Location::caller();
-    let end = Instant::now() + deadline;
-    async move {
-        loop {
-            match attempt().await {
-                Ok(value) => return value,
-                Err(why) if Instant::now() > end => {
-                    panic!("not within {deadline:?}, at {caller}: {why}")
-                }
-                Err(_) => tokio::time::sleep(POLL).await,
-            }
-        }
-    }
-}
 
 /// A number from the environment, for tests whose length the caller chooses.
 pub fn env_number(name: &str, default: u64) -> u64 {
@@ -92,4 +57,20 @@ pub fn env_number(name: &str, default: u64) -> u64 {
 pub fn seed() -> u64 {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     env_number("TEST_SEED", clock.as_secs())
+}
+
+/// The other two nodes of a cluster of three.
+pub fn others(one: usize) -> [usize; 2] {
+    [(one + 1) % 3, (one + 2) % 3]
+}
+
+/// The id of a member or of the cluster, from a node's status.
+pub fn id(status: &Value, field: &str) -> u64 {
+    let text = status[field].as_str().expect("a started node has it");
+    u64::from_str_radix(text, 16).expect("a hexadecimal number")
+}
+
+/// Sends the request as this user, whose password is the name.
+pub fn as_user(request: Request, name: &str) -> Request {
+    request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}"))))
 }

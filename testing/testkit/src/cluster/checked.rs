@@ -1,163 +1,23 @@
-//! A cluster of real processes on this machine, which end when it is dropped.
+//! The steps of a test on a cluster of Bellwether. Each step panics if it fails, and the dropped cluster then
+//! prints the logs of its nodes.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio_rustls::TlsConnector;
 
-use super::certs::Certs;
-use super::http::{Failure, Reply, Request};
-use super::process::{Process, tail};
-use super::{PATIENCE, eventually, free_ports};
-
-struct Node {
-    name: String,
-    port: AtomicU16,
-    process: Mutex<Option<Process>>,
-}
-
-/// The nodes are numbered from 0, so `node-1` is number 0.
-pub struct Cluster {
-    nodes: Vec<Node>,
-    /// Settings that all nodes share, in addition to those with their names and addresses.
-    env: Vec<(String, String)>,
-    /// The limit of open files for each process, if the test sets one.
-    max_files: Option<u64>,
-    /// With TLS: the certificates of the nodes, and the client of this test.
-    tls: Option<(Certs, TlsConnector)>,
-    dir: TempDir,
-}
+use super::Cluster;
+use crate::process::{Process, tail};
+use crate::{Failure, PATIENCE, Reply, Request, eventually};
 
 impl Cluster {
-    /// Prepares directories and ports without starting a node.
-    pub fn new(size: usize, env: &[(&str, &str)]) -> Self {
-        let count = size.try_into().expect("a small cluster");
-        let nodes = free_ports(count).into_iter().enumerate();
-        let nodes = nodes
-            .map(|(i, port)| Node {
-                name: format!("node-{}", i + 1),
-                port: port.into(),
-                process: Mutex::new(None),
-            })
-            .collect();
-        let env = env.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Self {
-            nodes,
-            env,
-            max_files: None,
-            tls: None,
-            dir: tempfile::tempdir().expect("a temporary directory"),
-        }
-    }
-
-    /// Limits the open files of each process.
-    pub fn with_max_files(mut self, files: u64) -> Self {
-        self.max_files = Some(files);
-        self
-    }
-
-    /// Turns on TLS. The test shows the nodes this certificate.
-    pub fn with_tls(mut self, certs: Certs, shows: Option<&str>) -> Self {
-        let client = certs.client(shows);
-        self.tls = Some((certs, client));
-        self
-    }
-
-    pub fn certs(&self) -> &Certs {
-        &self.tls.as_ref().expect("a cluster that speaks TLS").0
-    }
-
     /// Starts a cluster, and waits until all nodes know the leader.
     pub async fn started(size: usize, env: &[(&str, &str)]) -> Self {
         let cluster = Self::new(size, env);
         cluster.start_all().await;
         cluster.wait_leader().await;
         cluster
-    }
-
-    pub fn len(&self) -> usize {
-        self.nodes.len()
-    }
-
-    pub fn name(&self, i: usize) -> &str {
-        &self.nodes[i].name
-    }
-
-    pub fn port(&self, i: usize) -> u16 {
-        self.nodes[i].port.load(Ordering::Relaxed)
-    }
-
-    /// The process id of a running node.
-    pub fn pid(&self, i: usize) -> u32 {
-        self.process(i).as_ref().expect("a started node").id()
-    }
-
-    /// Gives a stopped node another port. The node uses it from its next start on, and the other nodes find
-    /// it in their `PEERS` when they start again.
-    pub fn move_to_another_port(&self, i: usize) {
-        assert!(!self.runs(i), "{} must be stopped first", self.name(i));
-        self.nodes[i].port.store(free_ports(1)[0], Ordering::Relaxed);
-    }
-
-    pub fn ports(&self) -> Vec<u16> {
-        (0..self.len()).map(|i| self.port(i)).collect()
-    }
-
-    pub fn url(&self, i: usize) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://127.0.0.1:{}", self.port(i))
-    }
-
-    pub fn data_dir(&self, i: usize) -> PathBuf {
-        self.dir.path().join(&self.nodes[i].name)
-    }
-
-    pub fn log_path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(format!("{name}.log"))
-    }
-
-    /// Whether the node's log contains this text.
-    pub fn told(&self, i: usize, what: &str) -> bool {
-        let log = std::fs::read_to_string(self.log_path(self.name(i)));
-        log.expect("a started node has a log").contains(what)
-    }
-
-    /// The environment of one node, as in the course chapter. A test may change it before it starts a node.
-    pub fn env_of(&self, i: usize) -> Vec<(String, String)> {
-        let peers: Vec<_> = (0..self.len()).filter(|j| *j != i).map(|j| self.url(j)).collect();
-        let own = [
-            ("NODE_ID", self.name(i).to_owned()),
-            ("PORT", self.port(i).to_string()),
-            ("PEERS", peers.join(",")),
-            ("DATA_DIR", self.data_dir(i).display().to_string()),
-            ("LISTEN", "127.0.0.1".to_owned()),
-            // Other tests and a compiler may run on the same machine, and a stall must not look like a lost
-            // leader. Tests of failover do not measure time.
-            ("ELECTION_TIMEOUT_MS", "1000".to_owned()),
-        ];
-        let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
-        let tls = self.tls.iter().flat_map(|(certs, _)| certs.env_of(self.name(i)));
-        own.chain(tls).chain(self.env.iter().cloned()).collect()
-    }
-
-    /// The environment of a node that founds its own cluster.
-    pub fn env_alone(&self, i: usize) -> Vec<(String, String)> {
-        let mut env = self.env_of(i);
-        env.retain(|(name, _)| name != "PEERS");
-        env
-    }
-
-    /// The environment of a node that joins the cluster of another node.
-    pub fn env_to_join(&self, i: usize, member: usize) -> Vec<(String, String)> {
-        let mut env = self.env_alone(i);
-        env.push(("JOIN".to_owned(), self.url(member)));
-        env
     }
 
     pub async fn start_all(&self) {
@@ -173,8 +33,7 @@ impl Cluster {
 
     /// Starts a node with the program of another version.
     pub async fn start_version(&self, i: usize, program: &Path) {
-        let (env, log) = (self.env_of(i), self.log_path(self.name(i)));
-        *self.process(i) = Some(Process::start_by(Command::new(program), &env, &log));
+        self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
         self.wait_answer(i).await;
     }
 
@@ -184,15 +43,11 @@ impl Cluster {
     }
 
     pub fn spawn_with(&self, i: usize, env: &[(String, String)]) {
-        *self.process(i) = Some(Process::start(env, &self.log_path(self.name(i))));
+        self.launch_by(i, self.command(&self.program, env)).expect("the binary under test starts");
     }
 
     pub async fn start_with(&self, i: usize, env: &[(String, String)]) {
-        let log = self.log_path(self.name(i));
-        *self.process(i) = Some(match self.max_files {
-            None => Process::start(env, &log),
-            Some(files) => Process::start_with_few_files(files, env, &log),
-        });
+        self.spawn_with(i, env);
         self.wait_answer(i).await;
     }
 
@@ -220,8 +75,7 @@ impl Cluster {
     }
 
     pub async fn try_start_with(&self, i: usize, env: &[(String, String)]) -> Result<(), Option<i32>> {
-        let process = Process::start(env, &self.log_path(self.name(i)));
-        *self.process(i) = Some(process);
+        self.spawn_with(i, env);
         eventually(PATIENCE, || async {
             if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
                 return Ok(Err(status.code()));
@@ -231,19 +85,19 @@ impl Cluster {
         .await
     }
 
-    pub fn kill9(&self, i: usize) {
-        if let Some(mut process) = self.process(i).take() {
-            process.kill9();
-        }
-    }
-
     /// Sends SIGTERM to the node. [`Cluster::wait_exit`] waits for its end.
     pub fn term(&self, i: usize) {
-        self.signal(i, Signal::TERM);
+        self.send_signal(i, Signal::TERM);
+    }
+
+    /// Stops a node with SIGTERM, and expects a clean exit.
+    pub async fn stop(&self, i: usize) {
+        self.term(i);
+        assert_eq!(self.wait_exit(i).await, Some(0), "{} stops cleanly", self.name(i));
     }
 
     pub fn pause(&self, i: usize) {
-        self.signal(i, Signal::STOP);
+        self.send_signal(i, Signal::STOP);
         // The signal stops each thread when it next returns from the kernel.
         while !is_stopped(self.pid(i)) {
             std::thread::yield_now();
@@ -251,7 +105,7 @@ impl Cluster {
     }
 
     pub fn resume(&self, i: usize) {
-        self.signal(i, Signal::CONT);
+        self.send_signal(i, Signal::CONT);
     }
 
     /// Waits until a node ends by itself, and returns its exit code.
@@ -266,8 +120,14 @@ impl Cluster {
         std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
     }
 
-    pub fn runs(&self, i: usize) -> bool {
-        self.process(i).as_mut().is_some_and(|p| !p.paused && p.exited().is_none())
+    /// The log of a node, over all its starts.
+    pub fn log(&self, i: usize) -> String {
+        std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
+    }
+
+    /// Whether the node's log contains this text.
+    pub fn told(&self, i: usize, what: &str) -> bool {
+        self.log(i).contains(what)
     }
 
     pub async fn send(&self, i: usize, request: Request) -> Result<Reply, Failure> {
@@ -281,12 +141,34 @@ impl Cluster {
         reply.unwrap_or_else(|e| panic!("{} did not answer {told}: {e}", self.name(i)))
     }
 
+    /// Repeats a request until the reply has this status. Every attempt must be answered.
+    #[track_caller]
+    pub fn ask_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
+        eventually(PATIENCE, move || {
+            let asking = self.ask(i, request.clone());
+            async move { having(status, asking.await) }
+        })
+    }
+
+    /// Repeats a request until the reply has this status, also while the node does not answer.
+    #[track_caller]
+    pub fn send_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
+        eventually(PATIENCE, move || {
+            let sending = self.send(i, request.clone());
+            async move { having(status, sending.await.map_err(|error| error.to_string())?) }
+        })
+    }
+
     pub async fn get(&self, i: usize, target: &str) -> Reply {
         self.ask(i, Request::get(target)).await
     }
 
     pub async fn put(&self, i: usize, target: &str, body: &str) -> Reply {
         self.ask(i, Request::put(target, body.to_owned())).await
+    }
+
+    pub async fn post(&self, i: usize, target: &str, body: &str) -> Reply {
+        self.ask(i, Request::post(target, body.to_owned())).await
     }
 
     pub async fn delete(&self, i: usize, target: &str) -> Reply {
@@ -297,6 +179,11 @@ impl Cluster {
         let request = Request::get("/status").timeout(Duration::from_secs(2));
         let reply = self.send(i, request).await.map_err(|e| e.to_string())?;
         serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
+    }
+
+    /// The Raft term of a node, which must answer.
+    pub async fn current_term(&self, i: usize) -> u64 {
+        self.status(i).await.expect("the node answers")["term"].as_u64().expect("a number")
     }
 
     /// Waits until all running nodes are ready and agree on one leader, and returns the leader.
@@ -368,24 +255,14 @@ impl Cluster {
         .await
     }
 
-    fn signal(&self, i: usize, signal: Signal) {
-        self.process(i).as_mut().expect("a started node").signal(signal);
-    }
-
-    fn process(&self, i: usize) -> MutexGuard<'_, Option<Process>> {
-        self.nodes[i].process.lock().expect("no test panics while it holds a process")
+    fn send_signal(&self, i: usize, signal: Signal) {
+        // The process may have ended by itself, which the checks of the test will notice.
+        let _ = self.process(i).as_mut().expect("a started node").signal(signal);
     }
 }
 
-impl Drop for Cluster {
-    /// The processes end when they are dropped. After a failed test, this prints the ends of their logs.
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            for (i, node) in self.nodes.iter().enumerate() {
-                eprintln!("--- {} on port {}\n{}", node.name, self.port(i), tail(&self.log_path(&node.name)));
-            }
-        }
-    }
+fn having(status: u16, reply: Reply) -> Result<Reply, String> {
+    if reply.status == status { Ok(reply) } else { Err(format!("{}: {}", reply.status, reply.text())) }
 }
 
 /// True if no thread of a process runs any more.
