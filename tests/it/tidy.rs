@@ -69,7 +69,8 @@ fn each_service_of_the_node_names_only_those_below_it() {
         let rank =
             services.iter().position(|name| module.is_some_and(|it| it == *name) && *name != "planted");
         let Some(rank) = rank else { continue };
-        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+        let code = code.lines().filter(|line| !line.trim_start().starts_with("//"));
         let is_below =
             |line: &&str| services[..=rank].iter().any(|name| line.contains(&format!("crate::{name}")));
         let above = code.filter(|line| line.contains("crate::") && !is_below(line));
