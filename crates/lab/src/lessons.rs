@@ -14,6 +14,9 @@ pub struct Lesson {
     pub title: String,
     /// The subject of the lesson, in one sentence.
     pub about: String,
+    /// The conclusion, which is shown after the last step.
+    #[serde(default)]
+    pub takeaway: String,
     /// Flags of `bellwether up` for a cluster on which the lesson works.
     #[serde(default)]
     pub flags: Vec<String>,
@@ -126,6 +129,12 @@ impl Lesson {
         self.flags.iter().skip_while(|flag| *flag != "--election").nth(1).map(String::as_str)
     }
 
+    /// The flags of `bellwether serve` for this lesson under an election policy.
+    pub(crate) fn serve_flags(&self, election: &str) -> Vec<String> {
+        let own = self.flags.iter().skip_while(|flag| *flag != "--").skip(1).cloned();
+        ["--election".to_owned(), election.to_owned()].into_iter().chain(own).collect()
+    }
+
     /// Finds one of the built-in lessons.
     pub fn named(name: &str) -> Option<Self> {
         FILES
@@ -162,6 +171,15 @@ mod tests {
             let file = FILES.get_file(format!("{name}.toml")).expect("it is listed");
             let lesson = Lesson::parse(file.contents_utf8().expect("text"));
             lesson.unwrap_or_else(|why| panic!("{name}: {why}"));
+        }
+    }
+
+    #[test]
+    fn a_number_in_a_name_is_the_number_of_the_lesson() {
+        for (number, name) in (1..).zip(names()) {
+            let prefix = name.split('-').next().and_then(|prefix| prefix.parse::<usize>().ok());
+            assert_eq!(prefix.unwrap_or(number), number, "{name}");
+            assert!(!Lesson::named(&name).expect("it is listed").takeaway.is_empty(), "{name}");
         }
     }
 

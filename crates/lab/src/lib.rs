@@ -1,13 +1,16 @@
 //! The laboratory: lessons on a cluster with real faults, and a checker that reports the consequences.
 //!
 //! A lesson ([`lessons`]) says what to look at, what to break, and what must happen then. [`player`] plays its
-//! steps. Meanwhile, [`workload`] writes and reads, and judges the answers.
+//! steps, and [`explain`] says what their results mean. Meanwhile, [`workload`] writes and reads, and judges the
+//! answers.
 //!
 //! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
 //! (`node::session::lab`), and their requests in `api::http::lab`.
 
 pub mod cluster;
+mod election;
+pub mod explain;
 pub mod lessons;
 pub mod player;
 pub mod record;
@@ -19,17 +22,23 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bellwether_base::env::supervisor::{Done, Reply};
+use bellwether_base::types::ElectionPolicy;
 use bellwether_client::Client;
-use tokio::sync::{Mutex, oneshot};
+use serde_json::json;
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::lessons::Lesson;
+use self::election::ElectionSwitch;
+use self::lessons::{Lesson, LessonStep};
 use self::player::{Played, Player};
+use self::two_leaders::Comparison;
 use self::workload::Workload;
 
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Laboratory {
     player: Arc<Mutex<Playing>>,
+    election: Arc<ElectionSwitch>,
+    other_cluster: watch::Receiver<Option<Comparison>>,
     workload: Workload,
     _working: JoinSet<()>,
 }
@@ -43,28 +52,51 @@ struct Playing {
     played: VecDeque<(String, Played)>,
 }
 
+/// A request of the web page.
+enum Order {
+    Step(LessonStep),
+    /// Switches to the election policy of a lesson, or back to the cluster's own.
+    Election(Option<Lesson>),
+}
+
+impl Order {
+    fn parse(what: &str) -> Option<Self> {
+        let mut parts = what.split('/');
+        match (parts.next()?, parts.next()?) {
+            ("election", "own") => Some(Self::Election(None)),
+            ("election", lesson) => Some(Self::Election(Some(Lesson::named(lesson)?))),
+            (lesson, number) => {
+                let place = number.parse::<usize>().ok()?.checked_sub(1)?;
+                Lesson::named(lesson)?.steps.into_iter().nth(place).map(Self::Step)
+            }
+        }
+    }
+}
+
 impl Laboratory {
-    /// `socket` is the control socket of the `up` that runs the nodes.
-    pub fn start(socket: &Path, client: Client) -> Self {
+    /// `socket` is the control socket of the `up` that runs the nodes, and `election` their policy.
+    pub fn start(socket: &Path, client: Client, election: ElectionPolicy) -> Self {
         let (workload, working) = Workload::start(client.clone());
+        let election = Arc::new(ElectionSwitch::new(socket.to_owned(), client.clone(), election));
         let player = Player::new(socket.to_owned(), client, workload.clone());
+        let other_cluster = player.comparison();
         let player = Arc::new(Mutex::new(Playing { player, played: VecDeque::new() }));
-        Self { player, workload, _working: working }
+        Self { player, election, other_cluster, workload, _working: working }
+    }
+
+    /// The flags of `bellwether serve` that the current lesson needs, each followed by its value.
+    pub fn serve_flags(&self) -> Vec<String> {
+        self.election.flags()
     }
 
     /// Plays one step of a lesson. For example, `2-leader-fails/2/17` is the second step of that lesson, in
-    /// attempt 17. Steps run one at a time, and each attempt runs once.
+    /// attempt 17. `election/7-bully/18` switches to the election policy of that lesson, and `election/own/19`
+    /// switches back. Steps run one at a time, and each attempt runs once.
     pub fn play(&self, what: &str, reply: oneshot::Sender<Reply>) {
-        let mut parts = what.split('/');
-        let mut find_step = || {
-            let lesson = Lesson::named(parts.next()?)?;
-            let place = parts.next()?.parse::<usize>().ok()?.checked_sub(1)?;
-            lesson.steps.into_iter().nth(place)
-        };
-        let Some(step) = find_step() else {
+        let Some(order) = Order::parse(what) else {
             return drop(reply.send(Err(format!("unknown step {what}"))));
         };
-        let (player, what) = (self.player.clone(), what.to_owned());
+        let (player, election, what) = (self.player.clone(), self.election.clone(), what.to_owned());
         tokio::spawn(async move {
             let mut playing = player.lock().await;
             let known =
@@ -72,21 +104,32 @@ impl Laboratory {
             let played = match known {
                 Some(played) => played,
                 None => {
-                    let played = playing.player.play(&step).await;
+                    let played = match order {
+                        Order::Step(step) => playing.player.play(&step).await,
+                        Order::Election(lesson) => election.switch(lesson.as_ref()).await,
+                    };
                     playing.played.push_front((what, played.clone()));
                     playing.played.truncate(REMEMBERED);
                     played
                 }
             };
+
+            // Each request and its response follow the sentence that explains them.
+            let trace = played.map(|events| {
+                let lines = events.into_iter().flat_map(|event| [Some(event.text), event.exchange]);
+                lines.flatten().collect::<Vec<_>>().join("\n").into()
+            });
             // The client may have disconnected.
-            let _ = reply.send(played.map(|trace| trace.join("\n").into()));
+            let _ = reply.send(trace);
         });
     }
 
-    /// The findings of the checker, and when the writes that it judges are acknowledged.
+    /// The findings of the checker, when the writes that it judges are acknowledged, and the second cluster of
+    /// the experiment with two leaders.
     pub fn findings(&self) -> Done {
         let mut findings = serde_json::to_value(self.workload.findings()).unwrap_or_default();
         findings["ack"] = self.workload.ack().into();
+        findings["otherCluster"] = json!(*self.other_cluster.borrow());
         Done { findings, ..Done::default() }
     }
 }

@@ -7,18 +7,18 @@ use std::time::Duration;
 use bellwether_base::env::supervisor::{self, NodeAction, NodeProcess, ProcessState};
 use bellwether_client::{Ack, Client, NodeStatus};
 use http::Method;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::explain::{self, Event, Exchange, Leadership};
 use crate::lessons::{Act, Expect, LessonStep, OtherCluster, Request};
-use crate::two_leaders::TwoLeaders;
+use crate::two_leaders::{Comparison, TwoLeaders};
 use crate::workload::Workload;
 
 /// The time to wait for an expected result. It is longer than an election on a busy machine, and longer than two
 /// rounds of the workload.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
-/// Part of the reply to a write that changed nothing.
-const NOT_APPLIED: &str = r#""outcome":"not_applied""#;
 
 /// The state of a lesson.
 pub struct Player {
@@ -31,12 +31,14 @@ pub struct Player {
     old_leader: Option<String>,
     /// The second cluster, which runs only while a lesson needs it.
     two_leaders: Option<TwoLeaders>,
-    /// The last request, with the status and text of its answer.
-    last_request: Option<(Request, u16, String)>,
+    comparison: watch::Sender<Option<Comparison>>,
+    /// The last leader that a step has seen. It stays while no node leads.
+    last_leadership: Option<Leadership>,
+    last_exchange: Option<Exchange>,
 }
 
-/// The events of a step, one per line, or the reason why it did not have an expected result.
-pub type Played = Result<Vec<String>, String>;
+/// The events of a step, or the reason why it did not have an expected result.
+pub type Played = Result<Vec<Event>, String>;
 
 /// Repeats a look until it finds something. Returns `None` if that takes too long.
 async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -> Option<T> {
@@ -51,22 +53,67 @@ async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -
 
 impl Player {
     pub fn new(socket: PathBuf, client: Client, workload: Workload) -> Self {
-        Self { socket, client, workload, old_leader: None, two_leaders: None, last_request: None }
+        Self {
+            socket,
+            client,
+            workload,
+            old_leader: None,
+            two_leaders: None,
+            comparison: watch::Sender::default(),
+            last_leadership: None,
+            last_exchange: None,
+        }
+    }
+
+    /// The state of the experiment with two leaders, which can be read while a step runs.
+    pub(crate) fn comparison(&self) -> watch::Receiver<Option<Comparison>> {
+        self.comparison.subscribe()
     }
 
     pub async fn play(&mut self, step: &LessonStep) -> Played {
-        let mut trace = Vec::new();
+        // The leader may have changed since the last step, and such an election is not a result of this one.
+        let tells_leader = step.expect.iter().any(|expect| matches!(expect, Expect::Leader(_)));
+        let before = match tells_leader && !step.acts.is_empty() {
+            true => self.leadership().await.or_else(|| self.last_leadership.clone()),
+            false => None,
+        };
+
+        let mut events = Vec::new();
         for act in &step.acts {
-            trace.push(self.act(act).await?);
+            events.push(self.act(act).await?);
         }
+
+        let began = Instant::now();
         for expect in &step.expect {
-            trace.extend(self.wait_for(expect).await?);
+            let is_retried = self.wait_for(expect).await?;
+            match expect {
+                Expect::Leader(_) => {
+                    let is_led = !matches!(expect, Expect::Leader(who) if who == "nobody");
+                    let now = self.last_leadership.as_ref().filter(|_| is_led);
+                    events.push(explain::leadership(before.as_ref(), now).into());
+                }
+                Expect::Verdict(wanted) => events.push(self.verdict(wanted)?.into()),
+                Expect::Status(_) | Expect::Reply(_) if is_retried => {
+                    self.retell(&mut events, began.elapsed())
+                }
+                Expect::Status(_) | Expect::Reply(_) => {}
+            }
         }
-        Ok(trace)
+        Ok(events)
     }
 
-    async fn act(&mut self, act: &Act) -> Result<String, String> {
-        match act {
+    /// Replaces the first response to a retried request with the last one. Earlier responses only show that the
+    /// lesson was faster than the cluster.
+    fn retell(&self, events: &mut Vec<Event>, waited: Duration) {
+        let Some(event) = self.last_exchange.as_ref().map(|exchange| exchange.event(waited)) else { return };
+        match events.iter_mut().rfind(|event| event.exchange.is_some()) {
+            Some(first) => *first = event,
+            None => events.push(event),
+        }
+    }
+
+    async fn act(&mut self, act: &Act) -> Result<Event, String> {
+        let text = match act {
             Act::Kill(node) => self.control(NodeAction::Kill, node).await,
             Act::Stop(node) => self.control(NodeAction::Stop, node).await,
             Act::Start(node) => self.control(NodeAction::Start, node).await,
@@ -76,10 +123,11 @@ impl Player {
             Act::Isolate(node) => self.isolate(node).await,
             Act::DelayMs(delay) => self.delay(*delay).await,
             Act::Heal(_) => self.heal().await,
-            Act::Request(request) => self.request_until_applied(request).await,
+            Act::Request(request) => return self.request_until_applied(request).await,
             Act::WorkloadAck(ack) => self.set_ack(ack).await,
             Act::OtherCluster(change) => self.change_other_cluster(*change).await,
-        }
+        };
+        text.map(Event::from)
     }
 
     /// Asks `up` to change a node's process.
@@ -87,15 +135,30 @@ impl Player {
         let begins = matches!(action, NodeAction::Start | NodeAction::Resume);
         if begins && self.processes().await?.iter().all(|node| node.state == ProcessState::Running) {
             // The user was faster, with the buttons of the nodes.
-            return Ok("All nodes are running".to_owned());
+            return Ok("All nodes are already running.".to_owned());
         }
         let node = self.find(node).await?;
         if !begins {
             self.note_leader().await;
         }
-        let request = supervisor::Request::new(action, node);
+        let request = supervisor::Request::new(action, node.clone());
         let reply = supervisor::ask(&self.socket, &request).await;
-        reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))?.map(|done| done.text)
+        reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))??;
+        let what = match action {
+            NodeAction::Kill => "was killed, without any warning to the others",
+            NodeAction::Stop => "has shut down",
+            NodeAction::Pause => "is frozen: its connections stay open, but it answers nothing",
+            NodeAction::Resume => "runs again",
+            NodeAction::Wipe => "lost its data, and was started again",
+            _ => "was started with the data on its disk",
+        };
+        Ok(format!("{node} {what}."))
+    }
+
+    /// The current leader, which is also remembered for the time when no node leads.
+    async fn leadership(&mut self) -> Option<Leadership> {
+        let NodeStatus { node_id: node, term, .. } = self.leader().await?;
+        Some(self.last_leadership.insert(Leadership { node, term }).clone())
     }
 
     async fn note_leader(&mut self) {
@@ -165,7 +228,7 @@ impl Player {
         for other in others.filter(|other| *other != name) {
             self.put(&url, &other, r#"{"send":{"cut":true},"receive":{"cut":true}}"#).await?;
         }
-        Ok(format!("{name} is cut off from the others"))
+        Ok(format!("{name} is cut off from the others."))
     }
 
     async fn delay(&self, delay_ms: u64) -> Result<String, String> {
@@ -175,7 +238,7 @@ impl Player {
                 self.put(url, &to.node_id, &format!(r#"{{"send":{{"delayMs":{delay_ms}}}}}"#)).await?;
             }
         }
-        Ok(format!("Log entries take {delay_ms} ms longer between all nodes"))
+        Ok(format!("Log entries take {delay_ms} ms longer between all nodes."))
     }
 
     /// Sets the faults of messages between the node at `url` and another node.
@@ -191,59 +254,57 @@ impl Player {
             let reply = self.client.exchange(&url, Method::DELETE, "/v1/lab/network", String::new()).await;
             reply.map_err(|error| error.to_string())?;
         }
-        Ok("All links are healed".to_owned())
+        Ok("All links are healed.".to_owned())
     }
 
     /// Sends a request. The leader may have changed a moment ago, so a write that it refuses is repeated.
-    async fn request_until_applied(&mut self, request: &Request) -> Result<String, String> {
+    async fn request_until_applied(&mut self, request: &Request) -> Result<Event, String> {
         let until = Instant::now() + PATIENCE;
         loop {
-            let line = self.request(request).await?;
-            if request.node != "leader" || !line.contains(NOT_APPLIED) || Instant::now() >= until {
-                return Ok(line);
+            let exchange = self.request(request).await?;
+            if request.node != "leader" || !exchange.is_refused() || Instant::now() >= until {
+                return Ok(exchange.event(Duration::ZERO));
             }
             sleep(LOOK).await;
         }
     }
 
-    async fn request(&mut self, request: &Request) -> Result<String, String> {
+    async fn request(&mut self, request: &Request) -> Result<&Exchange, String> {
         let Request { node, method, path, body } = request;
         if path.starts_with("/v1/lab/") {
             self.note_leader().await;
         }
         let (name, url) = match &self.two_leaders {
-            Some(other) if node == "other cluster" => (node.clone(), other.url()),
+            Some(other) if node == "other cluster" => ("the second cluster".to_owned(), other.url()),
             _ => (self.find(node).await?, self.url_of(node).await?),
         };
         let kind = Method::from_bytes(method.as_bytes()).map_err(|error| format!("{method:?}: {error}"))?;
         let reply = self.client.exchange(&url, kind, path, body.clone()).await;
-        let (status, text) = reply.map_err(|error| error.to_string())?;
-        let sent = if body.is_empty() { String::new() } else { format!(" {body}") };
-        let line = format!("{method} {path}{sent} at {name}: {status} {text}");
-        self.last_request = Some((request.clone(), status, text));
-        Ok(line)
+        let (status, response) = reply.map_err(|error| error.to_string())?;
+        Ok(self.last_exchange.insert(Exchange { request: request.clone(), node: name, status, response }))
     }
 
     async fn change_other_cluster(&mut self, change: OtherCluster) -> Result<String, String> {
         let done = match (change, &self.two_leaders) {
             (OtherCluster::Start, _) => {
                 self.end_other_cluster().await;
-                self.two_leaders = Some(TwoLeaders::start(self.client.clone(), PATIENCE).await?);
-                "The second cluster is running"
+                let other = TwoLeaders::start(self.client.clone(), PATIENCE, self.comparison.clone()).await?;
+                let url = self.two_leaders.insert(other).url();
+                return Ok(format!("The second cluster is running at {url}, with a leader of its own."));
             }
-            (OtherCluster::End, None) => "There is no second cluster",
+            (OtherCluster::End, None) => "There is no second cluster.",
             (_, None) => return Err("the second cluster is not running".to_owned()),
             (OtherCluster::Disconnect, Some(other)) => {
                 other.connect(false);
-                "The clusters no longer exchange their writes"
+                "The clusters no longer exchange their writes."
             }
             (OtherCluster::Connect, Some(other)) => {
                 other.connect(true);
-                "The clusters exchange their writes"
+                "The clusters exchange their writes."
             }
             (OtherCluster::End, Some(_)) => {
                 self.end_other_cluster().await;
-                "The second cluster has ended"
+                "The second cluster has ended."
             }
         };
         Ok(done.to_owned())
@@ -262,24 +323,20 @@ impl Player {
             "all" => Ack::All,
             "none" => {
                 self.workload.rest().await;
-                return Ok("The clients rest".to_owned());
+                return Ok("The background clients rest.".to_owned());
             }
             _ => return Err(format!("{ack:?} is invalid; use leader, quorum, all or none")),
         };
         self.workload.set_ack(chosen);
-        Ok(format!("The clients write with ack={ack}"))
+        Ok(format!("The background clients write with ack={ack}."))
     }
 
-    /// Returns the expected result. If the last request had to be repeated, its last reply comes first, because
-    /// the trace has only the first reply until then.
-    async fn wait_for(&mut self, expect: &Expect) -> Played {
+    /// Waits for an expected result. Returns whether the last request had to be retried for it.
+    async fn wait_for(&mut self, expect: &Expect) -> Result<bool, String> {
         let until = Instant::now() + PATIENCE;
-        let mut repeated = None;
+        let mut is_retried = false;
         loop {
-            let why = match self.look_for(expect).await {
-                Ok(line) => return Ok(repeated.into_iter().chain([line]).collect()),
-                Err(why) => why,
-            };
+            let Err(why) = self.look_for(expect).await else { return Ok(is_retried) };
             if Instant::now() >= until {
                 return Err(format!(
                     "the step did not have the expected result within {} s: {why}",
@@ -288,46 +345,42 @@ impl Player {
             }
             sleep(LOOK).await;
             if matches!(expect, Expect::Status(_) | Expect::Reply(_)) {
-                match self.last_request.clone() {
-                    // Reads are repeated, because their answer changes with the cluster. So are writes that a node
-                    // refused, for example because the leader has just changed.
-                    Some((request, _, text)) if request.method == "GET" || text.contains(NOT_APPLIED) => {
-                        repeated = Some(self.request(&request).await?);
-                    }
-                    _ => return Err(why),
-                }
+                // Reads are retried, because their response changes with the cluster. So are writes that a node
+                // refused, for example because the leader has just changed.
+                let last = self.last_exchange.clone();
+                let last =
+                    last.filter(|last| last.request.method == "GET" || last.is_refused()).ok_or(why)?;
+                self.request(&last.request).await?;
+                is_retried = true;
             }
         }
     }
 
-    async fn look_for(&self, expect: &Expect) -> Result<String, String> {
-        let last = self.last_request.as_ref();
-        let (status, text) = last.map_or((0, ""), |(_, status, text)| (*status, text.as_str()));
+    /// Returns the reason why the expected result is not there yet.
+    async fn look_for(&mut self, expect: &Expect) -> Result<(), String> {
+        let last = self.last_exchange.as_ref();
+        let (status, text) = last.map_or((0, ""), |last| (last.status, last.response.as_str()));
         match expect {
-            Expect::Status(wanted) if status == *wanted => Ok(format!("The status is {wanted}, as expected")),
+            Expect::Status(wanted) if status == *wanted => Ok(()),
             Expect::Status(wanted) => Err(format!("the status is {status}, not {wanted}: {text}")),
-            Expect::Reply(part) if text.contains(part) => {
-                Ok(format!("The reply contains {part}, as expected"))
-            }
+            Expect::Reply(part) if text.contains(part) => Ok(()),
             Expect::Reply(part) => Err(format!("the reply does not contain {part}: {text}")),
-            Expect::Verdict(wanted) => self.verdict(wanted),
-            Expect::Leader(wanted) => self.leadership(wanted).await,
+            Expect::Verdict(wanted) => self.verdict(wanted).map(drop),
+            Expect::Leader(wanted) => self.look_for_leader(wanted).await,
         }
     }
 
-    async fn leadership(&self, wanted: &str) -> Result<String, String> {
-        let leader = self.leader().await;
-        let name = leader.as_ref().map(|leader| leader.node_id.clone());
+    async fn look_for_leader(&mut self, wanted: &str) -> Result<(), String> {
+        let name = self.leadership().await.map(|leader| leader.node);
         let is_there = match wanted {
             "nobody" => name.is_none(),
             "another" => name.is_some() && name != self.old_leader,
             "leader" => name.is_some(),
             node => name == Some(self.find(node).await?),
         };
-        match leader {
-            Some(leader) if is_there => Ok(format!("{} leads term {}", leader.node_id, leader.term)),
-            None if is_there => Ok("There is no leader".to_owned()),
-            Some(leader) => Err(format!("{} leads", leader.node_id)),
+        match name {
+            _ if is_there => Ok(()),
+            Some(name) => Err(format!("{name} leads")),
             None => Err("there is no leader".to_owned()),
         }
     }
@@ -335,14 +388,16 @@ impl Player {
     fn verdict(&self, wanted: &str) -> Result<String, String> {
         let findings = self.workload.findings();
         match (wanted, &findings.violation) {
-            ("broken", Some(violation)) => {
-                Ok(format!("The checker found a contradiction at {}: {}", violation.key, violation.why))
-            }
+            ("broken", Some(violation)) => Ok(format!(
+                "The background clients were affected, too. The checker found a contradiction at {}: {}.",
+                violation.key, violation.why
+            )),
             ("broken", None) => Err("every history was linearizable".to_owned()),
             (_, Some(violation)) => Err(format!("a contradiction at {}: {}", violation.key, violation.why)),
             (_, None) if findings.rounds == 0 => Err("the checker has not finished a round yet".to_owned()),
             (_, None) => Ok(format!(
-                "No acknowledged write is lost, and every read is linearizable: {} operations in {} round{}",
+                "The checker has judged the background clients. No acknowledged write is lost, and every read is \
+                 linearizable: {} operations in {} round{}.",
                 findings.operations,
                 findings.rounds,
                 if findings.rounds == 1 { "" } else { "s" }

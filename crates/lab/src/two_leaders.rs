@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use bellwether_client::{Client, Condition, Error, NodeStatus, WriteOptions};
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -27,12 +28,31 @@ const LOOK: Duration = Duration::from_millis(50);
 pub struct TwoLeaders {
     other: Cluster,
     is_connected: Arc<AtomicBool>,
-    _exchanging: JoinSet<()>,
+    exchanging: JoinSet<()>,
+    shown: watch::Sender<Option<Comparison>>,
+}
+
+/// Both clusters, as the web page draws them.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Comparison {
+    /// Whether the other cluster answers.
+    reachable: bool,
+    /// Whether the clusters exchange their writes.
+    connected: bool,
+    /// The shared keys of the first cluster.
+    here: BTreeMap<String, Value>,
+    /// The shared keys of the other cluster.
+    there: BTreeMap<String, Value>,
 }
 
 impl TwoLeaders {
-    /// Returns when the other cluster accepts writes, or fails after `patience`.
-    pub async fn start(here: Client, patience: Duration) -> Result<Self, String> {
+    /// Returns when the other cluster accepts writes, or fails after `patience`. `shown` gets the state of
+    /// both clusters until the experiment ends.
+    pub async fn start(
+        here: Client,
+        patience: Duration,
+        shown: watch::Sender<Option<Comparison>>,
+    ) -> Result<Self, String> {
         let other = Cluster::start(1, None, &[]).map_err(|error| error.to_string())?;
         let there = Client::new(&other.urls).map_err(|error| error.to_string())?;
         let is_ready = async {
@@ -44,8 +64,8 @@ impl TwoLeaders {
         timeout(patience, is_ready).await.map_err(|_| "the other cluster does not start".to_owned())?;
         let is_connected = Arc::new(AtomicBool::new(true));
         let mut exchanging = JoinSet::new();
-        exchanging.spawn(exchange([here, there], is_connected.clone()));
-        Ok(Self { other, is_connected, _exchanging: exchanging })
+        exchanging.spawn(exchange([here, there], is_connected.clone(), shown.clone()));
+        Ok(Self { other, is_connected, exchanging, shown })
     }
 
     /// The URL of the other cluster's only node.
@@ -57,7 +77,9 @@ impl TwoLeaders {
         self.is_connected.store(is_connected, Ordering::Relaxed);
     }
 
-    pub async fn end(self) {
+    pub async fn end(mut self) {
+        self.exchanging.shutdown().await;
+        self.shown.send_replace(None);
         self.other.stop().await;
     }
 }
@@ -72,23 +94,37 @@ struct Written {
     revision: u64,
 }
 
-async fn exchange(sides: [Client; 2], is_connected: Arc<AtomicBool>) {
+async fn exchange(
+    sides: [Client; 2],
+    is_connected: Arc<AtomicBool>,
+    shown: watch::Sender<Option<Comparison>>,
+) {
     let mut known: [BTreeMap<String, Written>; 2] = Default::default();
     for at in 0.. {
         sleep(LOOK).await;
         // The lesson writes to the first cluster and then to the second. Reading in reverse order never shows
         // these writes in the wrong order.
-        for (side, known) in zip(&sides, &mut known).rev() {
+        let mut answers = [false; 2];
+        for ((side, known), answers) in zip(zip(&sides, &mut known), &mut answers).rev() {
             // If a side does not answer, the next look asks it again.
-            for Entry { key, value, revision } in read(side).await.unwrap_or_default() {
+            let Ok(entries) = read(side).await else { continue };
+            *answers = true;
+            for Entry { key, value, revision } in entries {
                 if known.get(&key).is_none_or(|written| written.revision != revision) {
                     known.insert(key, Written { value, at, revision });
                 }
             }
         }
-        if is_connected.load(Ordering::Relaxed) {
+
+        let connected = is_connected.load(Ordering::Relaxed);
+        if connected {
             settle(&sides, &mut known).await;
         }
+
+        let [here, there] = known
+            .each_ref()
+            .map(|side| side.iter().map(|(key, written)| (key.clone(), written.value.clone())).collect());
+        shown.send_replace(Some(Comparison { reachable: answers[1], connected, here, there }));
     }
 }
 

@@ -17,6 +17,7 @@ use super::{Up, control};
 use crate::cli::context::Context;
 use crate::cli::{Failure, certs, settings};
 use bellwether_base::env::etcd_around;
+use bellwether_base::types::ElectionPolicy;
 use bellwether_node::config::{Source, WrittenSettings};
 use bellwether_node::{WRITES_LOG_TARGET, has_node};
 
@@ -73,6 +74,24 @@ pub struct NodeSpec {
     pub env: Vec<(&'static str, OsString)>,
 }
 
+impl NodeSpec {
+    /// This node with more flags, each followed by its value. They replace the user's flags of the same names.
+    pub fn with_flags(&self, flags: &[String]) -> Self {
+        let is_replaced = |name: &str| flags.iter().step_by(2).any(|flag| flag == name);
+        let (mut args, mut given) = (Vec::new(), self.args.iter());
+        while let Some(arg) = given.next() {
+            let text = arg.to_string_lossy();
+            if is_replaced(&text) {
+                given.next();
+            } else if !text.split_once('=').is_some_and(|(name, _)| is_replaced(name)) {
+                args.push(arg.clone());
+            }
+        }
+        args.extend(flags.iter().map(OsString::from));
+        Self { args, ..self.clone() }
+    }
+}
+
 /// A cluster that is ready to start. Holds the directory's lock.
 #[derive(Debug)]
 pub struct Plan {
@@ -84,6 +103,8 @@ pub struct Plan {
     pub resumed: bool,
     /// Says whether log lines show their time.
     pub shows_time: bool,
+    /// The election policy that the user has chosen for the nodes.
+    pub election: ElectionPolicy,
     shape: Shape,
     up: Up,
     log: LogWishes,
@@ -93,7 +114,9 @@ pub struct Plan {
 
 impl Plan {
     pub fn make(up: &Up) -> Result<Self, Failure> {
-        let log = check_serve_flags(&up.serve_flags)?;
+        let (mut log, election) = check_serve_flags(&up.serve_flags, up.election)?;
+        // The laboratory's clients write all the time, and their lines would push all others off the screen.
+        log.logs_writes &= !up.lab;
         let dir = up.data_dir.clone();
         std::fs::create_dir_all(&dir).map_err(|error| in_dir(&dir, "cannot be created", &error))?;
         let dir = dir.canonicalize().map_err(|error| in_dir(&up.data_dir, "cannot be found", &error))?;
@@ -122,7 +145,7 @@ impl Plan {
             write_shape(&dir, &shape)?;
         }
         let (resumed, shows_time) = (known.is_some(), log.shows_time);
-        Ok(Self { dir, nodes, ca, resumed, shows_time, shape, up: up.clone(), log, _lock: lock })
+        Ok(Self { dir, nodes, ca, resumed, shows_time, election, shape, up: up.clone(), log, _lock: lock })
     }
 
     /// Whether the cluster has a laboratory, which anybody may use to break it.
@@ -314,8 +337,8 @@ const EACH_ITS_OWN: [&str; 6] = ["node-id", "port", "peers", "join", "data-dir",
 #[derive(Debug)]
 struct LogWishes {
     shows_time: bool,
-    /// True if the user has not set a log level.
-    default_level: bool,
+    /// False if the user has set a log level.
+    logs_writes: bool,
 }
 
 impl LogWishes {
@@ -323,14 +346,18 @@ impl LogWishes {
     /// the course chapter.
     fn env(&self) -> impl Iterator<Item = (&'static str, OsString)> + use<> {
         let level = self
-            .default_level
+            .logs_writes
             .then(|| ("BELLWETHER_LOG_LEVEL", format!("info,{WRITES_LOG_TARGET}=debug").into()));
         [("BELLWETHER_LOG_TIME", "true".into())].into_iter().chain(level)
     }
 }
 
-/// Reports invalid settings once, instead of once per node.
-fn check_serve_flags(flags: &[String]) -> Result<LogWishes, Failure> {
+/// Reports invalid settings once, instead of once per node. Also returns the nodes' election policy: that of
+/// `flags`, or else `election`, or else that of the shell.
+fn check_serve_flags(
+    flags: &[String],
+    election: Option<ElectionPolicy>,
+) -> Result<(LogWishes, ElectionPolicy), Failure> {
     let command = WrittenSettings::augment_args(Command::new("bellwether up --").no_binary_name(true));
     let matches = command.try_get_matches_from(flags).unwrap_or_else(|error| error.exit());
     let mut written = WrittenSettings::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
@@ -342,9 +369,10 @@ fn check_serve_flags(flags: &[String]) -> Result<LogWishes, Failure> {
     }
     settings::complete(&mut written);
     EACH_ITS_OWN.iter().for_each(|flag| written.forget(flag));
-    let default_level = written.source("log-level").is_none();
+    let logs_writes = written.source("log-level").is_none();
+    let election = election.filter(|_| written.source("election") != Some(&Source::Flag));
     let (given, _) = written.resolve().map_err(Failure::usage)?;
-    Ok(LogWishes { shows_time: given.log.log_time, default_level })
+    Ok((LogWishes { shows_time: given.log.log_time, logs_writes }, election.unwrap_or(given.election)))
 }
 
 #[cfg(test)]
@@ -401,6 +429,15 @@ mod tests {
     }
 
     #[test]
+    fn the_flags_of_a_lesson_replace_those_of_the_user() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let up = up(dir.path(), &["--", "--election=raft", "--ack", "all", "--heartbeat-ms", "20"]);
+        let lesson = ["--election", "highest-id", "--heartbeat-ms", "250"].map(str::to_owned);
+        let node = specs(&three(), dir.path(), Path::new("x"), &up)[0].with_flags(&lesson);
+        assert_eq!(node.args[4..], ["--ack", "all", "--election", "highest-id", "--heartbeat-ms", "250"]);
+    }
+
+    #[test]
     fn who_comes_later_joins_and_who_has_left_is_gone() {
         let dir = tempfile::tempdir().expect("a directory");
         let up = up(dir.path(), &[]);
@@ -434,10 +471,11 @@ mod tests {
     #[test]
     fn flags_that_tell_nodes_apart_are_refused() {
         for flag in ["--node-id=a", "--port=1", "--peers=http://a:1", "--data-dir=x"] {
-            assert_eq!(check_serve_flags(&[flag.to_owned()]).expect_err(flag).exit(), Exit::Usage);
+            assert_eq!(check_serve_flags(&[flag.to_owned()], None).expect_err(flag).exit(), Exit::Usage);
         }
-        check_serve_flags(&["--ack".to_owned(), "all".to_owned()]).expect("fine");
-        let failure = check_serve_flags(&["--heartbeat-ms=900".to_owned()]).expect_err("above the timeout");
+        check_serve_flags(&["--ack".to_owned(), "all".to_owned()], None).expect("fine");
+        let failure =
+            check_serve_flags(&["--heartbeat-ms=900".to_owned()], None).expect_err("above the timeout");
         assert_eq!(failure.exit(), Exit::Usage);
     }
 }

@@ -170,7 +170,9 @@ impl Supervisor {
         let data_dir = (!default).then(|| plan.dir.display().to_string());
         let hints = Hints { data_dir, ca: plan.ca.as_deref().map(from_here) };
         let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
-        let lab = plan.has_lab().then(|| Laboratory::start(&plan.dir.join(control::SOCKET), client.clone()));
+        let lab = plan
+            .has_lab()
+            .then(|| Laboratory::start(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
         Self { plan, client, terminal, slots, ended, introduced: false, hints, lab }
     }
 
@@ -180,7 +182,9 @@ impl Supervisor {
 
     fn start(&mut self, index: usize) -> Result<(), String> {
         let slot = &mut self.slots[index];
-        let started = child::start(index, &slot.spec, self.ended.clone(), &self.terminal);
+        let lesson_flags = self.lab.as_ref().map(Laboratory::serve_flags).unwrap_or_default();
+        let started =
+            child::start(index, &slot.spec.with_flags(&lesson_flags), self.ended.clone(), &self.terminal);
         let orders = started.map_err(|error| format!("cannot start {}: {error}", slot.spec.name))?;
         slot.orders = Some(orders);
         (slot.paused, slot.expected, slot.restart) = (false, false, false);
@@ -351,6 +355,11 @@ impl Supervisor {
         let follower = follower.as_ref().map(|(name, port)| (name.as_str(), *port));
         self.terminal.say(&format!("{} leads (term {}). In another terminal:", leader.0, leads.term));
         self.terminal.plain(&what_to_try((&leader.0, leader.1), follower, &self.hints));
+        let page = format!("{}://localhost:{}", self.hints.scheme(), leader.1);
+        self.terminal.say(&match self.lab {
+            Some(_) => format!("The lessons are at {page}/#lab"),
+            None => format!("The web page is at {page}"),
+        });
     }
 
     /// Lets every node drain. A second signal kills the remaining nodes.
