@@ -8,7 +8,8 @@ import { tell } from "./dialog.js";
 import { el, number, plural, setAttribute, setText } from "./dom.js";
 import { asJson, why } from "./http.js";
 
-export function makeChecker() {
+/** `showOtherCluster(other)` gets the second cluster of the lesson "Two leaders", which comes with the findings. */
+export function makeChecker(showOtherCluster) {
   const clients = el("input", { type: "checkbox", role: "switch", checked: true, onchange: () => switchClients() });
   const said = el("p", { class: "checked" });
   const details = el("p", { class: "quiet" });
@@ -40,6 +41,7 @@ export function makeChecker() {
   const look = async () => {
     const reply = await findings();
     if (!reply.ok) return;
+    showOtherCluster(reply.json.otherCluster ?? null);
     const isResting = clientsAck() === "none";
     if (!isSwitching) clients.checked = !isResting;
     const { violation } = reply.json;

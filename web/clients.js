@@ -14,8 +14,8 @@ export function clientsAck() {
   return acknowledgement;
 }
 
-export async function setClientsAck(ack) {
-  const reply = await playStep(STEPS[ack]);
+export async function setClientsAck(ack, options = {}) {
+  const reply = await playStep(STEPS[ack], options);
   if (reply.ok) acknowledgement = ack;
   return reply;
 }

@@ -6,8 +6,8 @@ import { el } from "./dom.js";
 import { asJson } from "./http.js";
 
 /**
- * The actions for a member in each state. In this order, the button that undoes an action takes the place of
- * the button that was clicked, so a second click never does more harm.
+ * The actions for a member in each state. Every button keeps its place in all states, except that the button that
+ * undoes an action replaces the one that was clicked. So a second click never does more harm.
  */
 const ACTIONS = {
   pause: { label: "Pause", hint: "The process freezes, but its connections stay open", when: ["running"] },
@@ -18,6 +18,8 @@ const ACTIONS = {
   restart: { label: "Restart", hint: "The member stops and starts again", when: ["running"] },
   wipe: { label: "Wipe…", hint: "The member loses its data and starts again", when: ["running", "paused", "ended"] },
 };
+/** The actions that undo others. Each one replaces its counterpart while it is possible. */
+const UNDOING = { resume: "pause", start: "kill" };
 /** Other faults of a running member. */
 const FAULTS = {
   disk: {
@@ -61,20 +63,26 @@ export function makeFaultButtons(nodeId, isolate, then) {
   const actions = Object.entries(ACTIONS).map(([action, { label, hint }]) => {
     const isHarsh = action === "kill" || action === "wipe";
     const button = actionButton(label, () => act(nodeId, action, then), isHarsh ? "danger" : null);
+    button.classList.toggle("toggle", Object.entries(UNDOING).flat().includes(action));
     button.title = hint;
     button.setAttribute("aria-label", `${label.replace("…", "")} ${nodeId}: ${hint}`);
-    return button;
+    return [action, button];
   });
+  const buttons = new Map(actions);
   const alone = actionButton("Isolate", () => isolate([nodeId]));
   alone.title = "The member runs, but all its links are cut";
   alone.setAttribute("aria-label", `Isolate ${nodeId}`);
   const more = actionButton("Fault…", () => causeFault(nodeId));
   more.setAttribute("aria-label", `Cause a fault on ${nodeId}`);
   return {
-    element: el("div", { class: "buttons" }, actions, alone, more),
+    element: el("div", { class: "buttons faults" }, [...buttons.values()], alone, more),
     show(state) {
-      Object.values(ACTIONS).forEach(({ when }, index) => (actions[index].hidden = !when.includes(state)));
-      for (const button of [alone, more]) button.hidden = state !== "running";
+      for (const [action, button] of buttons) button.disabled = !ACTIONS[action].when.includes(state);
+      for (const [undoing, undone] of Object.entries(UNDOING)) {
+        buttons.get(undoing).hidden = buttons.get(undoing).disabled;
+        buttons.get(undone).hidden = !buttons.get(undoing).disabled;
+      }
+      for (const button of [alone, more]) button.disabled = state !== "running";
     },
   };
 }

@@ -41,11 +41,13 @@ export async function ask(base, path, options = {}) {
   return { ...reply, ms: performance.now() - started };
 }
 
-async function send(base, path, { method = "GET", headers = {}, body, blob = false, timeoutMs = TIMEOUT_MS }) {
+async function send(base, path, options) {
+  const { method = "GET", headers = {}, body, blob = false, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
   try {
     const response = await fetch(base + path, {
       method,
       body,
+      keepalive,
       headers: { ...headers, ...authorization() },
       cache: "no-store",
       // Otherwise browsers open their own login dialog.

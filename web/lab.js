@@ -20,7 +20,7 @@ export function makeLabScreen(section, ring) {
   const heading = makeHeading();
   const links = makeLinks();
   const lessons = makeLessons();
-  const checker = makeChecker();
+  const checker = makeChecker(ring.showOtherCluster);
   const cards = el("ul", { class: "rows lab-nodes" });
   const ringPlace = el("div", { class: "ring-place" });
   let nodes = [];
@@ -60,11 +60,11 @@ export function makeLabScreen(section, ring) {
   );
 
   const look = async () => {
-    // The picture on the first screen shows cut links, too.
+    // The picture on the first screen shows cut links and the second cluster, too.
     if (document.hidden || !ring.picture.checkVisibility()) return;
     // A paused member does not answer. The states of the others do not wait for its links.
     links.look();
-    if (!section.hidden) checker.look();
+    checker.look();
     const reply = await ask(base(), "/v1/lab/nodes", { quiet: true });
     if (reply.ok) nodes = reply.json.nodes;
     draw();
@@ -86,7 +86,7 @@ export function makeLabScreen(section, ring) {
       (card, { nodeId, state }) => {
         const node = member(nodeId);
         const isHere = state === "running" && isReached(node);
-        setText(card.firstElementChild.lastElementChild, isHere ? roleOf(node) : (STATES[state] ?? state));
+        setText(card.firstElementChild.lastElementChild, isHere ? roleOf(node).split(" ")[0] : (STATES[state] ?? state));
         setAttribute(card, "class", state);
         card.showFaults(state);
       },
@@ -102,10 +102,11 @@ export function makeLabScreen(section, ring) {
         return faults.element;
       };
       setInterval(look, LOOK_EVERY_MS);
+      lessons.load();
     },
     open() {
       ringPlace.append(ring.element);
-      lessons.open();
+      lessons.load();
       look();
     },
     update() {

@@ -5,9 +5,13 @@ import { actionButton, base, group } from "./action.js";
 import { describeActs, noteLeader } from "./deeds.js";
 import { el, setText } from "./dom.js";
 import { ask, why } from "./http.js";
-import { healEverything, repair } from "./repair.js";
+import { isFinished, lessonUnderWay, noteFinished, noteUnderWay } from "./progress.js";
+import { healEverything, repair, repairAtOnce } from "./repair.js";
 import { playStep } from "./steps.js";
 import { explained } from "./words.js";
+
+/** A line of a trace that has a request and its response: "GET /key/name at node-2: 200 {...}". */
+const EXCHANGE = /^[A-Z]+ \/.* at .+?: \d{3} /;
 
 export function makeLessons() {
   const place = el("div", { class: "lesson", tabindex: -1 });
@@ -16,48 +20,79 @@ export function makeLessons() {
   /** The open lesson: {isPlayed, update()}. */
   let open = null;
 
-  const showAll = async () => {
-    const reply = await ask(base(), "/v1/lab/lessons", { quiet: true });
-    if (!reply.ok) return;
-    lessons = reply.json.lessons;
+  const showAll = () => {
     const rows = lessons.map((lesson) =>
       el(
         "li",
         {},
-        el("div", {}, el("b", {}, lesson.title), el("p", { class: "quiet" }, explained(lesson.about))),
+        el(
+          "div",
+          {},
+          el("b", {}, `${lesson.number}. ${lesson.title}`),
+          isFinished(lesson) && el("span", { class: "finished" }, "✓ finished"),
+          el("p", { class: "quiet" }, explained(lesson.about)),
+        ),
         actionButton("Begin", () => begin(lesson)),
       ),
     );
     place.replaceChildren(el("ol", { class: "rows lessons" }, rows));
   };
 
-  const leave = async () => {
-    if (open?.isPlayed) healEverything();
+  const leave = () => {
     open = null;
-    await showAll();
+    noteUnderWay(null);
+    healEverything();
+    showAll();
     moveFocus(place);
   };
 
-  const begin = async (lesson) => {
-    const restored = el("p", { class: "notice", role: "status" }, "Preparing the cluster…");
+  const begin = async (lesson, note = "") => {
+    const preparing = "Preparing the cluster… If the election policy must change, the nodes restart one at a time.";
+    const restored = el("p", { class: "notice", role: "status" }, preparing);
     const steps = el("ol", { class: "steps", "aria-live": "polite" });
-    const head = el("div", { class: "title-row" }, el("h3", {}, lesson.title), actionButton("All lessons", leave));
-    place.replaceChildren(head, restored, steps);
+    const progress = el("progress", { max: lesson.step.length, value: 0, "aria-label": "Steps done" });
+    const title = el("h3", {}, `Lesson ${lesson.number} of ${lessons.length}: ${lesson.title}`);
+    const head = el("div", { class: "title-row" }, title, actionButton("All lessons", leave));
+    place.replaceChildren(head, progress, restored, steps);
+    head.scrollIntoView({ block: "nearest" });
     moveFocus(place);
-    const next = lessons.slice(lessons.indexOf(lesson) + 1).find(({ fits }) => fits);
-    const player = makePlayer(lesson, steps, next && actionButton(`Next lesson: ${next.title}`, () => begin(next)));
+
+    const next = lessons[lesson.number];
+    const end = next
+      ? actionButton(`Next lesson: ${next.title}`, () => begin(next), "primary")
+      : actionButton("That was the last lesson. Back to the list", leave);
+    const player = makePlayer(lesson, steps, progress, end);
     open = player;
-    const { text } = lesson.fits ? await repair() : { text: "" };
-    restored.hidden = !text;
-    setText(restored, text);
+    noteUnderWay(lesson);
+
+    const { text } = await repair();
+    setText(restored, `${note} ${text}`.trim());
+    restored.hidden = !restored.textContent;
     // The user may have left the lesson meanwhile.
     if (open === player) player.begin();
   };
 
+  const abandon = () => {
+    if (!open?.isPlayed) return;
+    open.isPlayed = false;
+    repairAtOnce();
+  };
+  // A reload fires "pagehide" only when the new page arrives, which a member that was killed cannot send.
+  // Phones often fire nothing else.
+  for (const event of ["beforeunload", "pagehide"]) addEventListener(event, abandon);
+
   return {
     element,
-    open() {
-      if (lessons.length === 0) showAll();
+    /** Fetches the lessons, unless they are known. A lesson that a reload has interrupted begins again. */
+    async load() {
+      if (lessons.length > 0) return;
+      const reply = await ask(base(), "/v1/lab/lessons", { quiet: true });
+      // Two requests may have been on their way.
+      if (!reply.ok || lessons.length > 0) return;
+      lessons = reply.json.lessons.map((lesson, index) => ({ ...lesson, number: index + 1 }));
+      const interrupted = lessons.find(({ name }) => name === lessonUnderWay());
+      if (interrupted) begin(interrupted, "The page was reloaded, so the lesson begins again without its faults.");
+      else showAll();
     },
     update() {
       open?.update();
@@ -65,34 +100,28 @@ export function makeLessons() {
   };
 }
 
-/** Some lessons need another election policy than that of this cluster. */
-function explainCluster({ flags }) {
-  const command = `bellwether up --lab ${flags.join(" ")}`;
-  return el(
-    "li",
-    {},
-    el("p", {}, "This lesson needs another election policy. Stop this cluster, and run:"),
-    el("code", {}, command),
-  );
-}
-
-/** Shows the steps of a lesson, one after the other. `next` is the button at the end. */
-function makePlayer(lesson, steps, next) {
+/** Shows the steps of a lesson, one after the other. `end` is the button after the last one. */
+function makePlayer(lesson, steps, progress, end) {
   /** The step that was not played yet, and its button. */
   let waiting = null;
 
   const show = (index) => {
+    // The user has left the lesson while a step was running.
+    if (!steps.isConnected) return;
+    progress.value = index;
     const step = lesson.step[index];
     if (!step) {
-      steps.append(el("li", {}, el("p", {}, "End of the lesson."), next));
-      return moveFocus(next ?? steps.lastElementChild);
+      noteFinished(lesson);
+      steps.append(el("li", {}, el("p", {}, el("b", {}, "End of the lesson. "), explained(lesson.takeaway)), end));
+      steps.lastElementChild.scrollIntoView({ block: "nearest" });
+      return moveFocus(end);
     }
     // A step that does nothing only says what is so. It is checked before it is shown.
     const isStatement = step.do.length === 0;
     const said = el("p", { hidden: isStatement }, explained(step.say));
     const trace = el("ul", { class: "trace" });
     const button = actionButton(labelOf(step), () => play(), "primary");
-    const item = el("li", {}, said, button, trace);
+    const item = el("li", {}, el("small", {}, `Step ${index + 1} of ${lesson.step.length}`), said, button, trace);
     steps.append(item);
     item.scrollIntoView({ block: "nearest" });
     moveFocus(button);
@@ -114,10 +143,11 @@ function makePlayer(lesson, steps, next) {
       }
       button.remove();
       said.hidden = false;
-      trace.replaceChildren(...reply.json.trace.map(makeEvent));
+      trace.replaceChildren(...makeEvents(reply.json.trace));
       if (!step.ask) return show(index + 1);
       const question = makeQuestion(step.ask, () => show(index + 1));
       item.append(question);
+      question.scrollIntoView({ block: "nearest" });
       moveFocus(question.querySelector(".buttons button"));
     };
     if (isStatement) play();
@@ -125,17 +155,20 @@ function makePlayer(lesson, steps, next) {
 
   const player = {
     isPlayed: false,
-    begin: () => (lesson.fits ? show(0) : steps.append(explainCluster(lesson))),
+    begin: () => show(0),
     /** The names in the label change with the leader. */
     update: () => waiting && setText(waiting.button, labelOf(waiting.step)),
   };
   return player;
 }
 
-/** The body of a reply is folded away: "GET /key/name at node-2: 200 {...}". */
-function makeEvent(line) {
-  const [, request, body] = line.match(/^(.+?: \d{3}) (\{.*)$/) ?? [];
-  return el("li", {}, body ? el("details", {}, el("summary", {}, request), el("code", {}, body)) : line);
+/** Each request and its response are folded away below the sentence that explains them. */
+function makeEvents(trace) {
+  return trace.flatMap((line, index) => {
+    if (EXCHANGE.test(line)) return [];
+    const next = trace[index + 1] ?? "";
+    return el("li", {}, EXCHANGE.test(next) ? el("details", {}, el("summary", {}, line), el("code", {}, next)) : line);
+  });
 }
 
 function labelOf(step) {

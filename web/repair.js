@@ -3,8 +3,9 @@
 import { clientsAck, setClientsAck } from "./clients.js";
 import { isReached, leader, members, reached } from "./cluster.js";
 import { tell } from "./dialog.js";
-import { ask, asJson } from "./http.js";
+import { ask, asJson, why } from "./http.js";
 import { hasFaults } from "./links.js";
+import { lessonUnderWay } from "./progress.js";
 import { askAround, playStep } from "./steps.js";
 
 /** Longer than a member takes to start, and than an election on a busy machine. */
@@ -13,12 +14,36 @@ const LOOK_EVERY_MS = 100;
 /** The last step of lessons/_switches.toml. */
 const END_OTHER_CLUSTER = "_switches/3";
 
-let running = null;
+/** The last repair. Repairs run one after the other, because they may need different election policies. */
+let last = Promise.resolve();
 
-/** Returns {isWhole, text}. The text says what was repaired, and is empty if nothing was broken. */
+/**
+ * Returns {isWhole, text}. The text says what was repaired, and is empty if nothing was broken. Afterwards the
+ * cluster has the election policy of the open lesson, or else its own.
+ */
 export function repair() {
-  running ??= repairAll().finally(() => (running = null));
-  return running;
+  const lesson = lessonUnderWay() ?? "own";
+  const run = () => repairAll(lesson);
+  last = last.then(run, run);
+  return last;
+}
+
+/**
+ * Ends the faults of a lesson while the page goes away. It cannot wait for any reply, so all requests are sent at
+ * once. They also start the member that served this page, without which the page could not be loaded again.
+ */
+export function repairAtOnce() {
+  const options = { keepalive: true, quiet: true, mayLogIn: false };
+  for (const { name, url } of members()) {
+    // A member that was paused a moment ago still counts as reached, so the others are asked about each member.
+    for (const other of reached().filter((node) => node.name !== name)) {
+      const path = `/v1/lab/nodes/${encodeURIComponent(name)}`;
+      for (const action of ["start", "resume"]) ask(other.url, path, { ...put({ action }), ...options });
+    }
+    endFaults(url, options);
+  }
+  setClientsAck("quorum", options);
+  playStep(END_OTHER_CLUSTER, options);
 }
 
 /** The same with a message. `otherwise` is the message if nothing was broken. */
@@ -27,7 +52,7 @@ export async function healEverything(otherwise = "") {
   if (text || otherwise) tell(text || otherwise, isWhole);
 }
 
-async function repairAll() {
+async function repairAll(lesson) {
   if (reached().length === 0) {
     return { isWhole: false, text: "No member answers. Start one with `bellwether node start` in a terminal." };
   }
@@ -35,8 +60,13 @@ async function repairAll() {
   // A member has to answer before its links can be healed.
   await until(() => members().every(isHere));
   done.push(...(await healAll()), ...(await resetClients()));
-  const isWhole = await until(isClusterWhole);
-  const text = [done.length > 0 && `Repaired: ${done.join(", ")}.`, !isWhole && "Not all members follow a leader yet."];
+  const switched = await playStep(`election/${lesson}`);
+  const isWhole = switched.ok && (await until(isClusterWhole));
+  const text = [
+    done.length > 0 && `Repaired: ${done.join(", ")}.`,
+    switched.ok ? switched.json.trace.join(" ") : `Cannot set the election policy: ${why(switched)}.`,
+    switched.ok && !isWhole && "Not all members follow a leader yet.",
+  ];
   return { isWhole, text: text.filter(Boolean).join(" ") };
 }
 
@@ -59,16 +89,20 @@ async function healAll() {
 
 async function healMember(name, url) {
   const [network, disk] = await Promise.all(["network", "disk"].map((part) => ask(url, `/v1/lab/${part}`)));
-  await Promise.all([
-    ask(url, "/v1/lab/network", { method: "DELETE" }),
-    ask(url, "/v1/lab/disk", put({ fail: null })),
-    // A member does not report whether its clock is correct.
-    ask(url, "/v1/lab/clock", put({ aheadMs: 0 })),
-  ]);
+  await endFaults(url);
+  // A member does not report whether its clock was wrong.
   return [
     network.json?.links?.some(hasFaults) && "the links are healed",
     disk.json?.armed && `the disk of ${name} works`,
   ].filter(Boolean);
+}
+
+function endFaults(url, options = {}) {
+  return Promise.all([
+    ask(url, "/v1/lab/network", { method: "DELETE", ...options }),
+    ask(url, "/v1/lab/disk", { ...put({ fail: null }), ...options }),
+    ask(url, "/v1/lab/clock", { ...put({ aheadMs: 0 }), ...options }),
+  ]);
 }
 
 async function resetClients() {
@@ -76,7 +110,7 @@ async function resetClients() {
   await setClientsAck("quorum");
   const other = await playStep(END_OTHER_CLUSTER);
   return [
-    other.json?.trace?.includes("The second cluster has ended") && "the second cluster has ended",
+    other.json?.trace?.includes("The second cluster has ended.") && "the second cluster has ended",
     before === "none" && "the clients write again",
     !["none", "quorum"].includes(before) && "the clients write with ack=quorum",
   ].filter(Boolean);

@@ -2,6 +2,7 @@
 // The line between two members has two halves. Each half shows whether the member at its end reaches the other,
 // so a cut in one direction breaks only one half.
 
+import { makeCities } from "./cities.js";
 import { isReached, leader, member, members, on, roleOf } from "./cluster.js";
 import { el, setAttribute, setText, svg, reconcile } from "./dom.js";
 import { makeMenus } from "./menu.js";
@@ -27,6 +28,8 @@ export function makeRing() {
   const picture = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", class: "ring" }, links, dots, circles);
   const traffic = makeTraffic(dots, (name) => places.get(name));
   const menus = makeMenus();
+  const cities = makeCities(CROWN);
+  const frames = el("div", { class: "ring-frames" }, el("div", { class: "ring-frame" }, picture, menus.element));
   let places = new Map();
 
   const isLost = (from, to) => ring.isCut(from.name, to) || misses(from.says, to);
@@ -82,11 +85,18 @@ export function makeRing() {
   const element = el(
     "div",
     { class: "ring-box" },
-    el("div", { class: "ring-frame" }, picture, menus.element),
+    frames,
+    cities.table,
     traffic.legend,
     el("p", { class: "quiet" }, "A ring around a member runs out while it hears no leader. Then it asks for votes."),
   );
-  const ring = { element, picture, lines, update };
+  /** Shows the second cluster of the laboratory beside this one, or removes it if `other` is null. */
+  const showOtherCluster = (other) => {
+    cities.show(other);
+    if (!other) cities.picture.remove();
+    else if (!cities.picture.isConnected) frames.append(cities.picture);
+  };
+  const ring = { element, picture, lines, update, showOtherCluster };
   /** Whether the link from one member to the other is cut. Only the laboratory knows that. */
   ring.isCut = () => false;
   /** The buttons of a member, as an element. Only the laboratory has some. */
@@ -158,7 +168,7 @@ function updateNode(group, node, places, all) {
   setAttribute(termBack, "x", -width / 2);
   setAttribute(aside, "y", size + TIMER_GAP + 17);
   setText(aside, isHere ? opinion(node, all) : "");
-  setAttribute(aside, "class", isHere && says.leaderId === leader()?.name ? "aside" : "aside astray");
+  setAttribute(aside, "class", isHere && says.leaderId === leader()?.name && !isDeposed(node, all) ? "aside" : "aside astray");
   setText(title, `${node.name} at ${node.url}`);
 }
 
@@ -175,8 +185,13 @@ function opinion(node, all) {
   const { name, says } = node;
   const opinions = new Set(all.filter(isReached).map((one) => one.says.leaderId));
   if (opinions.size < 2) return "";
-  if (says.role === "leader") return "claims to lead";
+  if (says.role === "leader") return isDeposed(node, all) ? "still claims to lead" : "";
   return says.leaderId && says.leaderId !== name ? `follows ${says.leaderId}` : "no leader";
+}
+
+/** Whether another member is in a newer term than this leader, which has not heard of it yet. */
+function isDeposed({ says }, all) {
+  return all.some((one) => isReached(one) && one.says.term > says.term);
 }
 
 function pairs(all) {

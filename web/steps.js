@@ -23,7 +23,7 @@ export async function askAround(path, options = {}) {
 }
 
 /** Plays a step, such as "2-leader-fails/2". The same attempt is played only once. */
-export function playStep(step) {
+export function playStep(step, options = {}) {
   const attempt = crypto.getRandomValues(new Uint32Array(1))[0];
-  return askAround(`/v1/lab/lessons/${step}/${attempt}`, { method: "POST" });
+  return askAround(`/v1/lab/lessons/${step}/${attempt}`, { method: "POST", ...options });
 }

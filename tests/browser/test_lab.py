@@ -35,10 +35,23 @@ def test_a_leader_that_is_isolated_is_replaced_and_comes_back(page, cluster):
     expect(heading(page)).to_have_text(re.compile(f"^(?!{old}).* leads, but not all members follow$"))
     expect(page.locator(".verdict:visible")).to_contain_text(f"{old} knows no leader")
     expect(page.locator(".links .broken")).not_to_have_count(0)
+    expect(page.locator(".node.leader .aside")).to_have_text("")
     press(page, "Heal all links")
     expect(heading(page)).to_have_text(re.compile(f"^(?!{old}).* leads$"))
     picture(page, f"{old}: follower")
     expect(page.locator(".links .broken")).to_have_count(0)
+
+
+@pytest.mark.expects("net::ERR_", "status of 503")
+def test_no_button_moves_when_a_member_is_killed(page, cluster):
+    one = cluster.follower()
+    kill, start, wipe = (page.get_by_role("button", name=f"{action} {one}:") for action in ["Kill", "Start", "Wipe"])
+    start = start.and_(page.locator(".toggle"))
+    kill.scroll_into_view_if_needed()
+    places = [kill.bounding_box(), wipe.bounding_box()]
+    kill.click()
+    expect(start).to_be_visible()
+    assert [start.bounding_box(), wipe.bounding_box()] == places
 
 
 def test_a_paused_member_answers_nobody_until_it_is_resumed(page, cluster):

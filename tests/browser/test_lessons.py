@@ -1,25 +1,27 @@
 """Lessons are played from the page: in order on one cluster, and also by learners who leave them halfway."""
 
+import os
 import pathlib
+import pty
 import re
+import select
+import subprocess
 import tomllib
 
 import pytest
 from playwright.sync_api import expect
-from support import Cluster
+from support import BELLWETHER, DEADLINE_SECONDS, Cluster, eventually
 
 # Members come and go.
 pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 503")
 # The page plays the steps of the other file by itself.
 FILES = sorted(pathlib.Path("lessons").glob("[!_]*.toml"))
 LESSONS = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
-ELSEWHERE = [name for name, lesson in LESSONS.items() if "--election" in lesson.get("flags", [])]
 CONTRADICTION = re.compile(r"^(Client \d had written \d+ .*; later, client \d .*|No order .*)\.$")
-HERE = [name for name in LESSONS if name not in ELSEWHERE]
 
 
 def begin(page, lesson):
-    row = page.get_by_role("listitem").filter(has=page.get_by_text(lesson["title"], exact=True))
+    row = page.get_by_role("listitem").filter(has=page.get_by_text(re.compile(rf"^\d+\. {lesson['title']}$")))
     row.get_by_role("button", name="Begin").click()
 
 
@@ -28,6 +30,7 @@ def play(page, lesson, count=None):
     steps = page.locator(".steps > li")
     for place, step in enumerate(lesson["step"][:count]):
         expect(steps.nth(place)).to_contain_text(step["say"])
+        expect(steps.nth(place)).to_contain_text(f"Step {place + 1} of {len(lesson['step'])}")
         if "do" in step:
             steps.nth(place).locator("button.primary").click()
         if {"verdict": "broken"} in step.get("expect", []):
@@ -40,43 +43,130 @@ def play(page, lesson, count=None):
         assert not steps.nth(place).locator(".warning").all_text_contents()
 
 
-def test_all_lessons_come_true_in_order(page, cluster):
+def test_all_twelve_lessons_are_taken_by_next_lesson_alone(page, cluster):
+    assert len(LESSONS) == 12
     page.goto(f"{cluster.url}/#lab")
-    begin(page, LESSONS[HERE[0]])
-    for name, following in zip(HERE, [*HERE[1:], None], strict=True):
-        play(page, LESSONS[name])
-        expect(page.locator(".steps > li").last).to_contain_text("End of the lesson.")
-        if following:
-            page.get_by_role("button", name=f"Next lesson: {LESSONS[following]['title']}").click()
+    begin(page, LESSONS["1-replication"])
+    for number, lesson in enumerate(LESSONS.values(), 1):
+        if number > 1:
+            page.get_by_role("button", name="Next lesson").click()
+        expect(page.get_by_role("heading", name=f"Lesson {number} of 12: {lesson['title']}")).to_be_visible()
+        play(page, lesson)
+        expect(page.locator(".steps > li").last).to_contain_text(f"End of the lesson. {lesson['takeaway']}")
+        expect(page.get_by_role("progressbar")).to_have_attribute("value", str(len(lesson["step"])))
+        # One result for each request, however often it was retried.
+        requests = [act for step in lesson["step"] for act in step.get("do", []) if "request" in act]
+        expect(page.locator(".trace details")).to_have_count(len(requests))
+    page.get_by_role("button", name="Back to the list").click()
+    expect(page.locator(".lessons .finished")).to_have_count(12)
 
 
 def test_a_lesson_that_is_left_halfway_does_not_harm_the_next_one(page, cluster):
     page.goto(f"{cluster.url}/#lab")
-    for name in HERE:
-        begin(page, LESSONS[name])
-        play(page, LESSONS[name], len(LESSONS[name]["step"]) // 2 + 1)
+    for lesson in LESSONS.values():
+        begin(page, lesson)
+        play(page, lesson, len(lesson["step"]) // 2 + 1)
         page.get_by_role("button", name="All lessons").click()
     expect(page.get_by_text("Repaired: ")).to_be_visible()
     assert set(cluster.lab_nodes().values()) == {"running"}
     cluster.wait_until_whole()
 
 
-@pytest.mark.parametrize("name", ELSEWHERE)
-def test_it_comes_true_with_its_election_policy(page, tmp_path, name):
-    cluster = Cluster(tmp_path, "--lab", *LESSONS[name]["flags"])
+def test_a_cluster_gets_its_own_election_policy_back(page, tmp_path):
+    cluster = Cluster(tmp_path, "--lab", "--", "--election", "highest-id")
     try:
         page.goto(f"{cluster.url}/#lab")
-        begin(page, LESSONS[name])
-        play(page, LESSONS[name])
-        expect(page.locator(".steps > li").last).to_contain_text("End of the lesson.")
+        # It ends with an old leader that stays a follower, which the bully algorithm would not allow.
+        begin(page, LESSONS["2-leader-fails"])
+        expect(page.locator(".lesson .notice")).to_contain_text("with the election policy raft")
+        play(page, LESSONS["2-leader-fails"])
+        page.get_by_role("button", name="All lessons").click()
+        expect(page.get_by_text("with the election policy highest-id")).to_be_visible()
+        eventually(lambda: cluster.leader() == "node-3")
     finally:
         cluster.stop()
 
 
-def test_a_lesson_about_another_cluster_says_how_to_start_it(page, cluster):
+def test_a_majority_that_returns_is_an_election_only_in_a_new_term(page, cluster):
     page.goto(f"{cluster.url}/#lab")
-    begin(page, LESSONS["7-bully"])
-    expect(page.locator(".steps")).to_contain_text("bellwether up --lab --election highest-id")
+    before = cluster.states()[cluster.leader()]["term"]
+    begin(page, LESSONS["3-majority"])
+    play(page, LESSONS["3-majority"])
+    after = max(state["term"] for state in cluster.states().values())
+    told = "there was no election" if after == before else "won an election"
+    expect(page.locator(".steps > li").nth(4)).to_contain_text(told)
+
+
+def test_both_clusters_of_the_experiment_are_drawn(page, cluster):
+    page.goto(f"{cluster.url}/#lab")
+    begin(page, LESSONS["experiment-two-leaders"])
+    play(page, LESSONS["experiment-two-leaders"], 2)
+    other = page.get_by_role("img", name="The second cluster: leader. The link between the cities is cut.")
+    expect(other).to_be_visible()
+    expect(page.get_by_role("row", name="shared/seat").get_by_role("cell")).to_have_text(['"Alice"', '"Bob"'])
+    page.get_by_role("button", name="All lessons").click()
+    expect(page.get_by_role("img", name="The second cluster")).to_have_count(0)
+
+
+def test_a_reload_ends_the_faults_and_begins_the_lesson_again(page, cluster):
+    page.goto(f"{cluster.url}/#lab")
+    begin(page, LESSONS["4-stale-read"])
+    play(page, LESSONS["4-stale-read"], 2)
+    expect(page.get_by_role("button", name=re.compile("1000 ms delay"))).to_have_count(6)
+    page.reload()
+    expect(page.locator(".lesson .notice")).to_contain_text("The page was reloaded")
+    expect(page.get_by_role("button", name=re.compile("to node-.: open"))).to_have_count(6)
+    play(page, LESSONS["4-stale-read"], 1)
+
+
+def test_a_page_that_is_left_starts_the_member_that_served_it(page, cluster):
+    leader = cluster.leader()
+    page.goto(f"http://localhost:{cluster.port + int(leader[-1]) - 1}/#lab")
+    begin(page, LESSONS["2-leader-fails"])
+    play(page, LESSONS["2-leader-fails"], 2)
+    assert cluster.lab_nodes()[leader] == "ended"
+    page.goto("about:blank")
+    cluster.wait_until_whole()
+
+
+def test_in_a_terminal_a_lesson_names_its_page_and_waits_for_enter(page):
+    terminal, device = pty.openpty()
+    process = subprocess.Popen([BELLWETHER, "lab", "run", "2"], stdin=device, stdout=device)
+    os.close(device)
+
+    def read_until(text):
+        shown = b""
+        while text.encode() not in shown:
+            assert select.select([terminal], [], [], DEADLINE_SECONDS)[0], shown
+            shown += os.read(terminal, 4096)
+        return shown.decode()
+
+    def type_line(line, until):
+        os.write(terminal, f"{line}\n".encode())
+        return read_until(until)
+
+    try:
+        page.goto(re.search(r"http://\S+", read_until("Press Enter"))[0])
+        heading = page.get_by_role("heading", level=1)
+        type_line("", until="Press Enter")
+        expect(heading).to_have_text("node-1 leads")
+        assert "won an election" in type_line("", until="Press Enter")
+        expect(heading).to_have_text(re.compile("node-[23] leads"))
+        type_line("", until="Press Enter")
+        type_line("", until="Press Enter")
+        type_line("", until="Type the number")
+        assert "Correct." in type_line("1", until="Press Enter to stop")
+        type_line("", until="\n")
+        assert process.wait(DEADLINE_SECONDS) == 0
+    finally:
+        process.terminate()
+        process.wait()
+        os.close(terminal)
+
+
+def test_up_names_the_page_of_the_lessons(page, cluster):
+    page.goto(eventually(lambda: re.search(r"The lessons are at (\S+)", cluster.log.read_text()))[1])
+    expect(page.get_by_role("heading", name="Lessons")).to_be_visible()
 
 
 def test_a_step_says_what_it_will_do(page, cluster):
