@@ -307,7 +307,6 @@ fn signal_all(groups: &[Pid], signal: Signal) {
 mod tests {
     use std::future::{pending, ready};
 
-    use rustix::fs::{CWD, Mode, mkfifoat};
     use tokio::io::AsyncReadExt;
     use tokio::net::unix::pipe::OpenOptions;
 
@@ -352,7 +351,7 @@ mod tests {
     async fn leaves_nothing_behind(child: &str) {
         let dir = tempfile::tempdir().expect("a directory");
         let pipe = dir.path().join("pipe");
-        mkfifoat(CWD, &pipe, Mode::RUSR | Mode::WUSR).expect("a pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
         let mut output = OpenOptions::new().open_receiver(&pipe).expect("the pipe opens");
         let started = async {
             // Before the process has opened the pipe, a read finds its end.

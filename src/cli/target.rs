@@ -13,6 +13,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use bellwether_base::env::platform;
 use rustix::fs::Access;
 use tempfile::NamedTempFile;
 
@@ -80,7 +81,7 @@ impl Target {
                         ErrorKind::NotFound => error.kind().into(),
                         _ => of_file,
                     })?;
-                Ok(Self::InPlace { file: nameless()?, old })
+                Ok(Self::InPlace { file: platform::nameless_file()?, old })
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(io::Error::new(ErrorKind::NotFound, format!("there is no directory {}", dir.display())))
@@ -142,15 +143,6 @@ fn overwrite(mut old: &File, mut new: &File) -> io::Result<()> {
     io::copy(&mut new.take(shared), &mut old)?;
     old.set_len(length)?;
     old.sync_all()
-}
-
-/// A temporary file. A container with a read-only root has no directory for it, but memory.
-fn nameless() -> io::Result<File> {
-    let file = tempfile::tempfile();
-    #[cfg(target_os = "linux")]
-    let file =
-        file.or_else(|_| Ok(rustix::fs::memfd_create("bellwether", rustix::fs::MemfdFlags::CLOEXEC)?.into()));
-    file
 }
 
 /// The number of the open file that the path names, such as 1 for `/dev/stdout`, `/dev/fd/1` and links to them.

@@ -46,6 +46,7 @@ const COMMANDS: [&str; 12] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has /dev/full")]
 async fn a_full_disk_is_reported_once_and_a_closed_pipe_is_no_error() {
     let cluster = Cluster::started(1, &[]).await;
     // Other tools accept an address without a scheme, too.
@@ -80,6 +81,7 @@ async fn a_full_disk_is_reported_once_and_a_closed_pipe_is_no_error() {
 
 /// Without its output, a lesson is of no use. A cluster is, because clients may need it.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has /dev/full")]
 async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).to_str().expect("utf-8").to_owned();

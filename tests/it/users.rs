@@ -315,6 +315,7 @@ async fn json_web_tokens_are_good_while_their_key_is() {
 /// An attacker who guesses passwords fills a separate queue, and does not block the user whose password is
 /// guessed.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux has the address 127.0.0.2")]
 async fn who_guesses_locks_nobody_out() {
     let cluster = Cluster::started(1, &[]).await;
     ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;

@@ -7,12 +7,12 @@
 //! the first one. So the guard also finds the command's processes by a variable in their environment, on systems
 //! with `/proc`.
 
-use std::fs;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
+use bellwether_base::env::platform;
 use rustix::process::{Pid, getpgid};
 
 /// The longest time between SIGTERM and SIGKILL. Much later, the number of the group may belong to another one.
@@ -60,14 +60,9 @@ impl Guard {
 
     /// The groups of all processes that the command has started, as far as the system tells.
     pub fn groups(&self) -> Vec<Pid> {
-        let group = |process: fs::DirEntry| {
-            let id = Pid::from_raw(process.file_name().to_str()?.parse().ok()?)?;
-            let variables = fs::read(process.path().join("environ")).ok()?;
-            let is_marked = String::from_utf8_lossy(&variables).contains(&self.mark);
-            getpgid(Some(id)).ok().filter(|_| is_marked)
-        };
+        let group = |pid: u32| getpgid(Some(Pid::from_raw(pid.try_into().ok()?)?)).ok();
         let mut groups: Vec<Pid> =
-            fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(group).collect();
+            platform::processes_with(&self.mark).into_iter().filter_map(group).collect();
         groups.sort_by_key(|group| group.as_raw_nonzero());
         groups.dedup();
         groups

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use bellwether_base::env::platform;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
@@ -39,7 +40,8 @@ impl Signals {
     /// Listens for all signals that a user's command would get.
     pub fn listen() -> Result<Self, Failure> {
         let mut signals = Self::ending()?;
-        let wanted = |signal: &Signal| *signal != Signal::HUP || !ignores_hangup();
+        // To listen for SIGHUP would undo `nohup`, also for the command.
+        let wanted = |signal: &Signal| *signal != Signal::HUP || !platform::ignores_hangup();
         signals.add(&PASSED_ON.into_iter().filter(wanted).collect::<Vec<_>>())?;
         Ok(signals)
     }
@@ -109,15 +111,6 @@ impl Signals {
     pub fn end(&self) -> Option<Failure> {
         Some(Failure::passed(exit_code(self.end?.as_raw())))
     }
-}
-
-/// Whether this process was started by `nohup`, on systems with `/proc`. To listen for the signal would undo that,
-/// also for the command.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask =
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (Signal::HUP.as_raw() - 1) & 1 == 1)
 }
 
 /// The exit code for the end by a signal, as shells have it.

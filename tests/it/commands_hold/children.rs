@@ -1,5 +1,6 @@
 //! The promises of commands that run a user's command, and the ways in which long commands end.
 
+use bellwether_base::env::platform;
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -19,6 +20,12 @@ const SUPERVISORS: [&str; 5] = [
 
 /// Asks as sudo and ssh do for a password.
 const ASKS: &str = "stty -echo </dev/tty; printf 'word? ' >/dev/tty; read x </dev/tty; stty echo </dev/tty; echo \"got $x\"; exit 7";
+
+async fn until_stopped(pid: &str) {
+    let pid = pid.trim().parse().expect("a process id");
+    let is_stopped = || platform::is_stopped(pid).expect("it exists");
+    eventually(PATIENCE, || async { if is_stopped() { Ok(()) } else { Err(format!("{pid} runs")) } }).await;
+}
 
 async fn user() -> User {
     let user = User::new().await;
@@ -116,11 +123,7 @@ async fn ctrl_z_pauses_the_command_with_its_supervisor() {
         terminal.until("Stopped").await;
         terminal.until("ready> ").await;
         if command.contains("works") {
-            let state = || {
-                std::fs::read_to_string(format!("/proc/{}/stat", user.read("pid").trim())).expect("it exists")
-            };
-            eventually(PATIENCE, || async { if state().contains(") T ") { Ok(()) } else { Err(state()) } })
-                .await;
+            until_stopped(&user.read("pid")).await;
             user.write("go", "");
         }
 
@@ -140,8 +143,7 @@ async fn a_signal_ends_a_paused_command() {
     for supervisor in SUPERVISORS {
         let mut child = user.start(&format!("exec {supervisor} sh -c 'echo $$; kill -STOP $$; sleep 600'"));
         let pid = next(&mut lines(&mut child)).await;
-        let state = || std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it exists");
-        eventually(PATIENCE, || async { if state().contains(") T ") { Ok(()) } else { Err(state()) } }).await;
+        until_stopped(&pid).await;
         signal(&child, Signal::TERM);
         assert_eq!(end(&mut child).await.code(), Some(143), "{supervisor}");
     }

@@ -1,11 +1,12 @@
-//! The memory and the open files of a process, from `/proc`.
+//! The memory and the open files of a process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bellwether_base::env::open_files::raise_limit;
+use bellwether_base::env::platform;
 use bellwether_load::probe::process;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinHandle;
 
 /// The time between two measurements. It finds every peak that lasts for a while.
@@ -18,14 +19,12 @@ pub fn resident_bytes(pid: u32) -> u64 {
 
 /// The number of files and sockets that a process has open.
 pub fn open_files(pid: u32) -> usize {
-    std::fs::read_dir(format!("/proc/{pid}/fd")).expect("a process that runs").count()
+    platform::open_files(pid).expect("a process that runs")
 }
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit.
 pub fn may_open() -> u64 {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX)
+    raise_limit() as u64
 }
 
 /// The largest memory of a process since the measurement began.

@@ -6,14 +6,14 @@
 use std::fmt::Debug;
 use std::fs::TryLockError;
 use std::io::{self, ErrorKind};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::{FallocateFlags, OFlags};
+use rustix::fs::FallocateFlags;
 
 use super::blocks::are_blocks;
+use super::platform;
 
 #[allow(clippy::len_without_is_empty, reason = "asking a file for its length can fail")]
 pub trait File: Send + Sync + Debug {
@@ -111,26 +111,20 @@ impl RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: std::fs::File,
+    /// The path at which the file was opened. It may have been renamed since.
+    opened_at: PathBuf,
     /// A second handle on the file, for writes that bypass the kernel's cache and are synced. It is opened at
-    /// the first use, and `None` if the file system does not support that.
+    /// the first use, and `None` if the platform or the file system does not support that.
     direct: OnceLock<Option<std::fs::File>>,
 }
 
 impl RealFile {
-    /// A link to the file, which is right even after the file was renamed.
-    fn link(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.file.as_raw_fd()).into()
-    }
-
     /// Like the function [`cannot`], for this file.
     fn cannot(&self, action: &str) -> impl FnOnce(io::Error) -> io::Error {
-        move |error| cannot(action, &std::fs::read_link(self.link()).unwrap_or_default())(error)
-    }
-
-    /// Opens the file a second time, for direct writes.
-    fn open_direct(&self) -> Option<std::fs::File> {
-        let flags = (OFlags::DIRECT | OFlags::DSYNC).bits();
-        std::fs::OpenOptions::new().write(true).custom_flags(flags.cast_signed()).open(self.link()).ok()
+        move |error| {
+            let path = platform::current_path(&self.file);
+            cannot(action, path.as_ref().unwrap_or(&self.opened_at))(error)
+        }
     }
 
     /// Writes without the kernel's cache. Returns false if the file system does not support that; then
@@ -139,7 +133,9 @@ impl RealFile {
         if !are_blocks(offset, bytes) {
             return Ok(false);
         }
-        let Some(direct) = self.direct.get_or_init(|| self.open_direct()) else { return Ok(false) };
+        let Some(direct) = self.direct.get_or_init(|| platform::open_direct(&self.file)) else {
+            return Ok(false);
+        };
         match direct.write_all_at(bytes, offset) {
             Ok(()) => Ok(true),
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
@@ -174,6 +170,7 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // On macOS this is `F_FULLFSYNC`, which also flushes the cache of the drive.
         self.file.sync_data().map_err(self.cannot("sync"))
     }
 
@@ -195,7 +192,7 @@ impl Disk for RealDisk {
         let mut options = std::fs::OpenOptions::new();
         let file = options.read(true).write(true).create(create).truncate(false).open(&path);
         let file = file.map_err(cannot("open", &path))?;
-        Ok(Arc::new(RealFile { file, direct: OnceLock::new() }))
+        Ok(Arc::new(RealFile { file, opened_at: path, direct: OnceLock::new() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -223,5 +220,30 @@ impl Disk for RealDisk {
     fn free_bytes(&self) -> Option<u64> {
         let stat = rustix::fs::statvfs(&self.root).ok()?;
         Some(stat.f_bavail * stat.f_frsize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::blocks::{BLOCK_BYTES, Blocks};
+
+    #[test]
+    fn whole_blocks_are_written_with_and_without_direct_writes() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for open_direct in [platform::open_direct, platform::portable::open_direct] {
+            let (file, opened_at) =
+                tempfile::NamedTempFile::new_in(&dir).expect("a file").keep().expect("kept");
+            let file = RealFile { direct: open_direct(&file).into(), file, opened_at };
+            let mut block = Blocks::zeros(0);
+            block.extend(&[7; BLOCK_BYTES]);
+            assert!(are_blocks(0, block.as_slice()));
+
+            file.allocate(2 * BLOCK_BYTES as u64).expect("allocated");
+            file.write_synced(0, block.as_slice()).expect("written");
+
+            let content = std::fs::read(&file.opened_at).expect("read");
+            assert_eq!(content, [[7; BLOCK_BYTES], [0; BLOCK_BYTES]].concat());
+        }
     }
 }

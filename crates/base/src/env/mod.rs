@@ -18,6 +18,7 @@ pub mod net;
 pub mod open_files;
 pub mod overlay;
 pub mod planted;
+pub mod platform;
 pub mod process;
 pub mod random;
 pub mod scratch;

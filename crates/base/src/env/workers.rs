@@ -19,9 +19,6 @@ const MAX_BATCH: usize = 4096;
 /// Limit of items in a pipe that wait to be used.
 const MAX_PIPED: usize = 4;
 
-/// The value of `nice` for background work.
-const BACKGROUND_NICE: i32 = 10;
-
 #[derive(Clone)]
 pub enum Workers {
     /// One operating-system thread per worker.
@@ -150,8 +147,7 @@ impl Workers {
     /// Lowers the priority of the current thread, which must be the worker's own and ends with its work.
     fn lower_priority(&self) {
         if matches!(self, Workers::Threads) {
-            // A system that forbids a lower priority does not need it.
-            let _ = rustix::process::nice(BACKGROUND_NICE);
+            super::platform::lower_thread_priority();
         }
     }
 

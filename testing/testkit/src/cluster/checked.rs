@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use bellwether_base::env::platform;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -99,7 +100,7 @@ impl Cluster {
     pub fn pause(&self, i: usize) {
         self.send_signal(i, Signal::STOP);
         // The signal stops each thread when it next returns from the kernel.
-        while !is_stopped(self.pid(i)) {
+        while !platform::is_stopped(self.pid(i)).expect("a process") {
             std::thread::yield_now();
         }
     }
@@ -263,13 +264,4 @@ impl Cluster {
 
 fn having(status: u16, reply: Reply) -> Result<Reply, String> {
     if reply.status == status { Ok(reply) } else { Err(format!("{}: {}", reply.status, reply.text())) }
-}
-
-/// True if no thread of a process runs any more.
-fn is_stopped(pid: u32) -> bool {
-    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("a process").flatten();
-    threads.all(|thread| {
-        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['T', 't', 'Z', 'X']))
-    })
 }

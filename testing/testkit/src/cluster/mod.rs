@@ -274,7 +274,7 @@ mod tests {
         cluster.check().expect("runs");
         let (pid, dir) = (cluster.pid(0), cluster.dir.path().to_owned());
         drop(cluster);
-        assert!(!dir.exists() && !Path::new(&format!("/proc/{pid}")).exists());
+        assert!(!dir.exists() && bellwether_base::env::platform::usage(pid).is_none());
     }
 
     #[test]

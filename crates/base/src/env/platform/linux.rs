@@ -1,50 +1,115 @@
-//! The memory, processor time and files that this process uses, and the memory that it may use.
+//! The implementation for Linux. [`super::portable`] documents what each function promises.
 
-use std::fs;
-use std::path::Path;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use rustix::fs::{MemfdFlags, OFlags, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
-use rustix::process::{Resource, getrlimit};
+use rustix::process::Signal;
+
+use super::Usage;
 
 /// The kernel reports at least this number if there is no limit of memory.
 const UNLIMITED_BYTES: u64 = 1 << 60;
+/// The value of `nice` for background work.
+const BACKGROUND_NICE: i32 = 10;
 
-/// The fields have the names that Prometheus uses.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ProcessUsage {
-    pub resident_memory_bytes: u64,
-    pub virtual_memory_bytes: u64,
-    pub cpu_seconds: f64,
-    pub open_files: u64,
-    /// `None` if there is no limit.
-    pub max_open_files: Option<u64>,
-    /// Seconds since the Unix epoch.
-    pub started_at: f64,
+/// Returns `None` if the file system does not support direct writes.
+pub fn open_direct(file: &File) -> Option<File> {
+    let flags = (OFlags::DIRECT | OFlags::DSYNC).bits();
+    OpenOptions::new().write(true).custom_flags(flags.cast_signed()).open(link_to(file)).ok()
 }
 
-/// Reads the usage of this process. Returns `None` if `/proc` cannot be read.
-pub fn usage() -> Option<ProcessUsage> {
-    // proc(5) numbers the fields from 1. The second is the program's name in parentheses, which may have
-    // spaces.
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-    let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
-    let system = fs::read_to_string("/proc/stat").ok()?;
-    let boot: f64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
-    Some(ProcessUsage {
-        resident_memory_bytes: field(24)? * page_size() as u64,
-        virtual_memory_bytes: field(23)?,
-        cpu_seconds: seconds(field(14)? + field(15)?),
-        // The count includes the directory that this line reads.
-        open_files: fs::read_dir("/proc/self/fd").ok()?.count() as u64,
-        max_open_files: getrlimit(Resource::Nofile).current,
-        started_at: boot + seconds(field(22)?),
+pub fn current_path(file: &File) -> Option<PathBuf> {
+    fs::read_link(link_to(file)).ok()
+}
+
+fn link_to(file: &File) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+/// A container with a read-only root has no directory for temporary files, but it has memory.
+pub fn nameless_file() -> io::Result<File> {
+    tempfile::tempfile().or_else(|_| Ok(memfd_create("bellwether", MemfdFlags::CLOEXEC)?.into()))
+}
+
+pub fn lower_thread_priority() {
+    // A system that forbids a lower priority does not need it.
+    let _ = rustix::process::nice(BACKGROUND_NICE);
+}
+
+pub fn usage(pid: u32) -> Option<Usage> {
+    let stat = read(pid, "stat")?;
+    let number = |place: usize| field(&stat, place)?.parse::<u64>().ok();
+    let time = |ticks: u64| Duration::from_nanos(1_000_000_000 / clock_ticks_per_second() * ticks);
+    let boot_seconds = named(&fs::read_to_string("/proc/stat").ok()?, "btime ")?.parse().ok()?;
+
+    let resident_pages: u64 = read(pid, "statm")?.split(' ').nth(1)?.parse().ok()?;
+    Some(Usage {
+        resident_bytes: resident_pages * page_size() as u64,
+        virtual_bytes: number(23)?,
+        cpu_time: time(number(14)? + number(15)?),
+        started_at: Duration::from_secs(boot_seconds) + time(number(22)?),
     })
 }
 
-/// The memory that the container or service of this process may use, in bytes. `None` means that there is no
-/// limit. The memory of the machine does not count.
+/// For this process, the count includes the directory that is read.
+pub fn open_files(pid: u32) -> Option<usize> {
+    Some(fs::read_dir(directory_of(pid).join("fd")).ok()?.count())
+}
+
+pub fn written_bytes(pid: u32) -> Option<u64> {
+    named(&read(pid, "io")?, "write_bytes:")?.parse().ok()
+}
+
+/// A signal stops each thread when it next returns from the kernel, so all of them are asked.
+pub fn is_stopped(pid: u32) -> Option<bool> {
+    let mut threads = fs::read_dir(directory_of(pid).join("task")).ok()?.flatten();
+    Some(threads.all(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        field(&stat, 3).is_none_or(|state| state.starts_with(['T', 't', 'Z', 'X']))
+    }))
+}
+
+pub fn processes_with(mark: &str) -> Vec<u32> {
+    let marked = |process: fs::DirEntry| {
+        let pid = process.file_name().to_str()?.parse().ok()?;
+        let variables = fs::read(process.path().join("environ")).ok()?;
+        String::from_utf8_lossy(&variables).contains(mark).then_some(pid)
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(marked).collect()
+}
+
+pub fn ignores_hangup() -> bool {
+    let status = read(std::process::id(), "status").unwrap_or_default();
+    let mask = named(&status, "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    mask.is_some_and(|mask| mask >> (Signal::HUP.as_raw() - 1) & 1 == 1)
+}
+
+/// `/proc` may belong to another PID namespace, in which this process has another id.
+fn directory_of(pid: u32) -> PathBuf {
+    if pid == std::process::id() { "/proc/self".into() } else { format!("/proc/{pid}").into() }
+}
+
+fn read(pid: u32, file: &str) -> Option<String> {
+    fs::read_to_string(directory_of(pid).join(file)).ok()
+}
+
+/// A field of `stat`, which proc(5) numbers from 1. The second is the program's name in parentheses, which may
+/// contain spaces, so the later ones are counted from its end.
+fn field(stat: &str, number: usize) -> Option<&str> {
+    stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(number - 3)
+}
+
+/// The rest of the line that begins with this name.
+fn named<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
 pub fn memory_limit() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     memory_limit_of(&groups, |file| fs::read_to_string(file).ok())
@@ -103,10 +168,16 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_memory_files_and_a_start() {
-        let usage = usage().expect("/proc is there");
-        assert!(usage.resident_memory_bytes > 100_000 && usage.open_files >= 3, "{usage:?}");
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("later");
-        assert!((now.as_secs_f64() - usage.started_at).abs() < 24.0 * 3600.0, "{usage:?}");
+    fn fields_are_found_behind_any_name() {
+        let stat = "42 (a ) b) S 1 42 42 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 4 0 9 1 2";
+        assert_eq!([3, 14, 15].map(|number| field(stat, number)), ["S", "250", "50"].map(Some));
+        assert_eq!(field("42 (x) S 1", 14), None);
+    }
+
+    #[test]
+    fn values_are_found_by_the_whole_name() {
+        let io = "cancelled_write_bytes: 7\nwrite_bytes: 4096\n";
+        assert_eq!(named(io, "write_bytes:"), Some("4096"));
+        assert_eq!(named("Name:\tx\n", "VmRSS:"), None);
     }
 }

@@ -1,0 +1,33 @@
+//! Everything that differs between operating systems. No other module of the program asks where it runs.
+//!
+//! There are two implementations of the same functions. `linux` uses `/proc`, `O_DIRECT` and control groups.
+//! [`portable`] works on any Unix, and is what macOS uses. It is compiled on Linux, too, where the same tests run
+//! against both. Callers use the one that this module exports, for example `platform::usage(pid)`.
+//!
+//! A function returns `None` if the platform lacks a feature, and its caller then takes a slower way. That never
+//! costs durability: without direct writes, the log writes to the page cache and calls `sync_data`, which is
+//! `fcntl(F_FULLFSYNC)` on macOS. `O_DSYNC` would not do there, because it leaves the data in the drive's cache.
+
+#[cfg(target_os = "linux")]
+mod linux;
+pub mod portable;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+#[cfg(target_os = "linux")]
+pub use linux::*;
+#[cfg(not(target_os = "linux"))]
+pub use portable::*;
+
+/// The resources that a process uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub resident_bytes: u64,
+    pub virtual_bytes: u64,
+    /// User and system time, of all threads.
+    pub cpu_time: Duration,
+    /// The start of the process, since the Unix epoch.
+    pub started_at: Duration,
+}

@@ -1,0 +1,94 @@
+//! The implementation for any Unix. It documents what each function promises on all platforms.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
+
+use super::Usage;
+
+/// Opens a file a second time, for writes that bypass the page cache and are durable when they return.
+pub fn open_direct(_file: &File) -> Option<File> {
+    None
+}
+
+/// The path that an open file has now, even if it was renamed.
+pub fn current_path(_file: &File) -> Option<PathBuf> {
+    None
+}
+
+/// A file without a name, for temporary data.
+pub fn nameless_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
+
+/// Lowers the priority of the current thread, if threads have priorities of their own. POSIX's `nice` applies to
+/// the whole process, where it would delay heartbeats.
+pub fn lower_thread_priority() {}
+
+/// The memory that the container or service of this process may use, in bytes. `None` means that there is no
+/// limit. The memory of the machine does not count.
+pub fn memory_limit() -> Option<u64> {
+    None
+}
+
+/// Like all facts about a process, this is `None` if the process has ended or the system does not tell.
+pub fn usage(pid: u32) -> Option<Usage> {
+    inspect(pid, facts().with_memory().with_cpu(), |process| Usage {
+        resident_bytes: process.memory(),
+        virtual_bytes: process.virtual_memory(),
+        cpu_time: Duration::from_millis(process.accumulated_cpu_time()),
+        started_at: Duration::from_secs(process.start_time()),
+    })
+}
+
+/// The number of files and sockets that a process has open.
+pub fn open_files(pid: u32) -> Option<usize> {
+    inspect(pid, facts(), Process::open_files)?
+}
+
+/// The bytes that a process has written to disk since it started.
+pub fn written_bytes(pid: u32) -> Option<u64> {
+    inspect(pid, facts().with_disk_usage(), |process| process.disk_usage().total_written_bytes)
+}
+
+/// Whether a signal such as SIGSTOP has stopped a process.
+pub fn is_stopped(pid: u32) -> Option<bool> {
+    inspect(pid, facts(), |process| process.status() == ProcessStatus::Stop)
+}
+
+/// The processes that have this text in their environment, as far as this user may read it.
+pub fn processes_with(mark: &str) -> Vec<u32> {
+    let Ok(mut system) = System::new() else { return Vec::new() };
+    system.refresh_processes_specifics(
+        ProcessesToUpdate::All,
+        true,
+        facts().with_environ(UpdateKind::Always),
+    );
+    let is_marked = |process: &&Process| {
+        process.environ().iter().any(|variable| variable.to_string_lossy().contains(mark))
+    };
+    system.processes().values().filter(is_marked).map(|process| process.pid().as_u32()).collect()
+}
+
+/// Whether this process ignores SIGHUP, as it does under `nohup`.
+pub fn ignores_hangup() -> bool {
+    // `sigaction` needs unsafe code. A child inherits ignored signals, so it survives this one only if we would.
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "kill -s HUP $$"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.status().is_ok_and(|status| status.success())
+}
+
+/// Only the facts that every look at a process brings. Threads do not count as processes.
+fn facts() -> ProcessRefreshKind {
+    ProcessRefreshKind::nothing().without_tasks()
+}
+
+fn inspect<T>(pid: u32, facts: ProcessRefreshKind, read: impl FnOnce(&Process) -> T) -> Option<T> {
+    let (mut system, pid) = (System::new().ok()?, Pid::from_u32(pid));
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), true, facts);
+    system.process(pid).map(read)
+}

@@ -1,0 +1,33 @@
+//! The memory, CPU time and files that this process uses, and the memory that it may use.
+
+use rustix::process::{Resource, getrlimit};
+
+use super::platform;
+pub use super::platform::memory_limit;
+
+/// The fields have the names that Prometheus uses.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ProcessUsage {
+    pub resident_memory_bytes: u64,
+    pub virtual_memory_bytes: u64,
+    pub cpu_seconds: f64,
+    pub open_files: u64,
+    /// `None` if there is no limit.
+    pub max_open_files: Option<u64>,
+    /// Seconds since the Unix epoch.
+    pub started_at: f64,
+}
+
+/// Reads the usage of this process. Returns `None` if the system does not tell, as in a container without `/proc`.
+pub fn usage() -> Option<ProcessUsage> {
+    let pid = std::process::id();
+    let usage = platform::usage(pid)?;
+    Some(ProcessUsage {
+        resident_memory_bytes: usage.resident_bytes,
+        virtual_memory_bytes: usage.virtual_bytes,
+        cpu_seconds: usage.cpu_time.as_secs_f64(),
+        open_files: platform::open_files(pid)? as u64,
+        max_open_files: getrlimit(Resource::Nofile).current,
+        started_at: usage.started_at.as_secs_f64(),
+    })
+}
