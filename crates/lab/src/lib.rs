@@ -11,7 +11,6 @@
 pub mod cluster;
 mod election;
 pub mod explain;
-pub mod lessons;
 pub mod player;
 pub mod record;
 mod two_leaders;
@@ -33,6 +32,8 @@ use self::lessons::{Lesson, LessonStep};
 use self::player::{Played, Player};
 use self::two_leaders::Comparison;
 use self::workload::Workload;
+
+pub use bellwether_lessons as lessons;
 
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Laboratory {

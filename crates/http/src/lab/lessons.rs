@@ -12,7 +12,7 @@ use crate::error::ApiResult;
 use crate::reply;
 use crate::routes::Route;
 use bellwether_base::env::supervisor::NodeAction;
-use bellwether_lab::lessons::{self, Lesson};
+use bellwether_lessons::{self as lessons, Lesson};
 use bellwether_node::Session;
 
 #[derive(Serialize)]

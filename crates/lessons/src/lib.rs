@@ -130,7 +130,7 @@ impl Lesson {
     }
 
     /// The flags of `bellwether serve` for this lesson under an election policy.
-    pub(crate) fn serve_flags(&self, election: &str) -> Vec<String> {
+    pub fn serve_flags(&self, election: &str) -> Vec<String> {
         let own = self.flags.iter().skip_while(|flag| *flag != "--").skip(1).cloned();
         ["--election".to_owned(), election.to_owned()].into_iter().chain(own).collect()
     }
