@@ -41,8 +41,8 @@ pub mod metrics {
     pub use bellwether_base::metrics::*;
 
     pub mod etcd {
-        pub use bellwether_base::metrics::{PeerMetrics, Pending};
-        pub use bellwether_etcd::metrics::{CallLabels, CallMetrics, CallTable, EtcdMetrics};
+        pub use bellwether_base::metrics::{Counts as EtcdMetrics, PeerMetrics, Pending};
+        pub use bellwether_etcd::metrics::{CallLabels, CallMetrics, CallTable};
     }
 }
 

@@ -108,6 +108,8 @@ pub struct Limits {
     pub drain_timeout: Duration,
     pub ping_interval: Duration,
     pub ping_timeout: Duration,
+    /// The time for which HTTP/2 remembers a stream that the server has reset. `None` leaves it to h2.
+    pub reset_memory: Option<Duration>,
 }
 
 impl Default for Limits {
@@ -127,6 +129,7 @@ impl Default for Limits {
             drain_timeout: DRAIN_TIMEOUT,
             ping_interval: H2_PING_INTERVAL,
             ping_timeout: H2_PING_TIMEOUT,
+            reset_memory: None,
         }
     }
 }

@@ -67,11 +67,13 @@ pub struct Metrics {
     /// The time at which the first certificate in each file expires, in seconds since 1970.
     pub certificate_ends: Family<CertificateLabels, Gauge>,
     pub counts: Counts,
+    #[deprecated(note = "use `counts`, which shares these counters")]
+    pub etcd: Counts,
     pub peers: Peers,
 }
 
 /// Counts of what the node does.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Counts {
     pub puts: Counter,
     pub deletes: Counter,
@@ -143,7 +145,9 @@ pub fn request_histogram() -> Histogram {
 }
 
 impl Default for Metrics {
+    #[expect(deprecated, reason = "released versions have the field")]
     fn default() -> Self {
+        let counts = Counts::default();
         // From 50 microseconds (a fast NVMe fdatasync) to 1.6 seconds (a stalled disk).
         let disk_seconds = || Histogram::new(exponential_buckets(0.000_05, 2.0, 16));
         Self {
@@ -164,7 +168,8 @@ impl Default for Metrics {
             slow_watchers: Gauge::default(),
             watch_events: Counter::default(),
             certificate_ends: Family::default(),
-            counts: Counts::default(),
+            etcd: counts.clone(),
+            counts,
             peers: Peers::default(),
         }
     }

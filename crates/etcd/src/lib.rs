@@ -68,7 +68,7 @@ use bellwether_etcd_api::v3electionpb::election_server::ElectionServer;
 use bellwether_etcd_api::v3lockpb::lock_server::LockServer;
 use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 use calls::CALLS;
-use metrics::{CallMetrics, CallTable, EtcdMetrics};
+use metrics::{CallMetrics, CallTable, GrpcMetrics};
 
 pub use direct::Direct;
 pub use error::Refused;
@@ -109,7 +109,7 @@ struct Common {
     over_json: bool,
     /// The metrics of each call, in the order of [`CALLS`].
     figures: CallTable,
-    metrics: EtcdMetrics,
+    metrics: GrpcMetrics,
 }
 
 /// Returns a shortcut for the most frequent calls, and a router that has each service under its own path and
@@ -121,7 +121,7 @@ pub fn services(
     long_reads: Arc<LongReadQueue>,
     registry: &mut Registry,
 ) -> (Direct, axum::Router) {
-    let metrics = EtcdMetrics::default();
+    let metrics = GrpcMetrics::default();
     metrics::register(&session, &metrics, registry);
 
     let api = |over_json| {

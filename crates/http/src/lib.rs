@@ -120,6 +120,12 @@ impl Api {
         Self(Arc::new(App { session, admission, long_calls, bodies, replies, long_reads, hashes, scrape }))
     }
 
+    /// This API alone, as the fallback of a router.
+    pub fn router(&self) -> axum::Router {
+        let api = self.clone();
+        axum::Router::new().fallback(async move |request: Request<Body>| api.dispatch(request).await)
+    }
+
     /// Whether the request is for a key. These requests are so frequent that they should go to
     /// [`Api::dispatch`] without a router in between.
     pub fn is_for_a_key<B>(request: &Request<B>) -> bool {

@@ -6,7 +6,7 @@
 //!
 //! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
-//! (`node::session::lab`), and their requests in `api::http::lab`.
+//! (`session::lab`), and their requests in the HTTP API (`lab`).
 
 pub mod cluster;
 mod election;

@@ -28,7 +28,7 @@ use crate::transport::{self, Door, DoorSecurity, Entrance};
 use bellwether_api::limits::{Limits, PROBE_CONNECTIONS, RESERVED_CONNECTIONS};
 use bellwether_base::env::net::{Audience, Listener, bind_file};
 use bellwether_base::env::threads::run_on;
-use bellwether_base::env::{Security, World, open_files, process};
+use bellwether_base::env::{Security, Workers, World, open_files, process};
 use bellwether_base::metrics::Metrics;
 use bellwether_etcd::takeover::take_over;
 use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
@@ -158,10 +158,12 @@ impl Ports {
             // The sender was dropped or has sent, which both mean that the server must close.
             let _ = closed.await;
         };
+        // h2 forgets reset streams by the real clock, on which a simulated history must not depend.
+        let reset_memory = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
         let serving = transport::serve(
             entrances,
             Everything(services.clone()),
-            Limits::from(&config),
+            Limits { reset_memory, ..Limits::from(&config) },
             metrics.clone(),
             threads.clone(),
             security.clone(),
@@ -314,7 +316,7 @@ mod tests {
     use bellwether_base::env::clock::SystemClock;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::env::net::{Net, RealNet};
-    use bellwether_base::env::{Disk, File, Threads, Workers};
+    use bellwether_base::env::{Disk, File, Threads};
     use bellwether_node::config::Settings;
 
     #[derive(clap::Parser)]

@@ -83,20 +83,20 @@ impl CallTable {
 
 /// The metrics of all gRPC calls. Clones share them.
 #[derive(Clone)]
-pub struct EtcdMetrics {
+pub struct GrpcMetrics {
     started: Family<CallLabels, Counter>,
     ended: Family<EndedLabels, Counter>,
     seconds: Family<CallLabels, Histogram, fn() -> Histogram>,
 }
 
-impl Default for EtcdMetrics {
+impl Default for GrpcMetrics {
     fn default() -> Self {
         let seconds = Family::<_, _, fn() -> Histogram>::new_with_constructor(request_histogram);
         Self { started: Family::default(), ended: Family::default(), seconds }
     }
 }
 
-impl EtcdMetrics {
+impl GrpcMetrics {
     pub fn call(&self, labels: CallLabels) -> CallMetrics {
         CallMetrics {
             started: self.started.get_or_create_owned(&labels),
@@ -109,7 +109,7 @@ impl EtcdMetrics {
 }
 
 /// Adds all metrics with etcd's names.
-pub fn register(session: &Session, calls: &EtcdMetrics, registry: &mut Registry) {
+pub fn register(session: &Session, calls: &GrpcMetrics, registry: &mut Registry) {
     let metrics = &**session.metrics();
     registry.register_collector(Box::new(scrape::EtcdFigures(session.clone())));
 

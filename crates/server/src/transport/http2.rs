@@ -45,6 +45,9 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
         .max_header_list_size(u32::try_from(limits.max_header_bytes).unwrap_or(u32::MAX))
         .max_send_buffer_size(MAX_QUEUED_BYTES)
         .max_local_error_reset_streams(Some(MAX_BROKEN_OFF));
+    if let Some(memory) = limits.reset_memory {
+        builder.reset_stream_duration(memory);
+    }
     builder
 }
 
