@@ -227,7 +227,7 @@ async fn play_steps(
     let mut player = Player::new(cluster.data_dir().join(SOCKET), client, workload);
     let mut play = async |step: &LessonStep| {
         let log = || format!("the last log lines of the cluster:\n{}", cluster.log());
-        player.play(step).await.map_err(|why| Failure::error(why).hint(log()))
+        player.play_and_explain(step).await.map_err(|why| Failure::error(why).hint(log()))
     };
 
     narrator.say(&lesson.title)?;

@@ -11,7 +11,7 @@ use bellwether_client::Client;
 use parking_lot::Mutex;
 
 use crate::lessons::Lesson;
-use crate::player::Played;
+use crate::player::Explained;
 
 pub(crate) struct ElectionSwitch {
     /// The control socket of the `up` that runs the nodes.
@@ -40,7 +40,7 @@ impl ElectionSwitch {
     }
 
     /// Changes to the policy for which a lesson is written, or without a lesson back to the cluster's own.
-    pub async fn switch(&self, lesson: Option<&Lesson>) -> Played {
+    pub async fn switch(&self, lesson: Option<&Lesson>) -> Explained {
         let own = self.own.as_str();
         let policy = lesson.map_or(own, |lesson| lesson.election().unwrap_or(ElectionPolicy::Raft.as_str()));
         let flags = match lesson {

@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 
 use self::election::ElectionSwitch;
 use self::lessons::{Lesson, LessonStep};
-use self::player::{Played, Player};
+use self::player::{Explained, Player};
 use self::two_leaders::Comparison;
 use self::workload::Workload;
 
@@ -50,7 +50,7 @@ const REMEMBERED: usize = 16;
 struct Playing {
     player: Player,
     /// The last steps as clients requested them, and their results, newest first.
-    played: VecDeque<(String, Played)>,
+    played: VecDeque<(String, Explained)>,
 }
 
 /// A request of the web page.
@@ -75,8 +75,13 @@ impl Order {
 }
 
 impl Laboratory {
+    /// Like [`Laboratory::start_under`], for nodes with the default election policy.
+    pub fn start(socket: &Path, client: Client) -> Self {
+        Self::start_under(socket, client, ElectionPolicy::default())
+    }
+
     /// `socket` is the control socket of the `up` that runs the nodes, and `election` their policy.
-    pub fn start(socket: &Path, client: Client, election: ElectionPolicy) -> Self {
+    pub fn start_under(socket: &Path, client: Client, election: ElectionPolicy) -> Self {
         let (workload, working) = Workload::start(client.clone());
         let election = Arc::new(ElectionSwitch::new(socket.to_owned(), client.clone(), election));
         let player = Player::new(socket.to_owned(), client, workload.clone());
@@ -106,7 +111,7 @@ impl Laboratory {
                 Some(played) => played,
                 None => {
                     let played = match order {
-                        Order::Step(step) => playing.player.play(&step).await,
+                        Order::Step(step) => playing.player.play_and_explain(&step).await,
                         Order::Election(lesson) => election.switch(lesson.as_ref()).await,
                     };
                     playing.played.push_front((what, played.clone()));
@@ -115,13 +120,8 @@ impl Laboratory {
                 }
             };
 
-            // Each request and its response follow the sentence that explains them.
-            let trace = played.map(|events| {
-                let lines = events.into_iter().flat_map(|event| [Some(event.text), event.exchange]);
-                lines.flatten().collect::<Vec<_>>().join("\n").into()
-            });
             // The client may have disconnected.
-            let _ = reply.send(trace);
+            let _ = reply.send(played.map(|events| player::lines(events).join("\n").into()));
         });
     }
 

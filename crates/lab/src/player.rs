@@ -38,7 +38,14 @@ pub struct Player {
 }
 
 /// The events of a step, or the reason why it did not have an expected result.
-pub type Played = Result<Vec<Event>, String>;
+pub type Explained = Result<Vec<Event>, String>;
+/// The same as text.
+pub type Played = Result<Vec<String>, String>;
+
+/// Each request and its response follow the sentence that explains them.
+pub(crate) fn lines(events: Vec<Event>) -> Vec<String> {
+    events.into_iter().flat_map(|event| [Some(event.text), event.exchange]).flatten().collect()
+}
 
 /// Repeats a look until it finds something. Returns `None` if that takes too long.
 async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -> Option<T> {
@@ -70,7 +77,12 @@ impl Player {
         self.comparison.subscribe()
     }
 
+    /// Like [`Player::play_and_explain`], with one line of text for each event and each request.
     pub async fn play(&mut self, step: &LessonStep) -> Played {
+        self.play_and_explain(step).await.map(lines)
+    }
+
+    pub async fn play_and_explain(&mut self, step: &LessonStep) -> Explained {
         // The leader may have changed since the last step, and such an election is not a result of this one.
         let tells_leader = step.expect.iter().any(|expect| matches!(expect, Expect::Leader(_)));
         let before = match tells_leader && !step.acts.is_empty() {

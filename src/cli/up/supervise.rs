@@ -172,7 +172,7 @@ impl Supervisor {
         let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
         let lab = plan
             .has_lab()
-            .then(|| Laboratory::start(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
+            .then(|| Laboratory::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
         Self { plan, client, terminal, slots, ended, introduced: false, hints, lab }
     }
 
