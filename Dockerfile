@@ -10,7 +10,7 @@ RUN rm -r lessons proto web src crates/*/src \
     && echo 'fn main() {}' > src/main.rs
 
 FROM rust:1.95.0-slim-bookworm AS builder
-# `--build-arg PROFILE=release` builds twice as fast. `dev` builds as fast, and runs slower.
+# `--build-arg PROFILE=release` builds faster, without link-time optimisation. `dev` also runs slower.
 ARG PROFILE=dist
 WORKDIR /src
 COPY --from=dependencies /src .

@@ -44,7 +44,7 @@ def test_partition(page, cluster):
 def test_violation(page, cluster):
     page.set_viewport_size({**SIZE, "height": 1250})
     page.goto(f"{cluster.url}/#lab")
-    title = page.get_by_text("An acknowledged write is lost", exact=True)
+    title = page.get_by_text("8. An acknowledged write is lost", exact=True)
     page.get_by_role("listitem").filter(has=title).get_by_role("button", name="Begin").click()
     for step in range(3):
         page.locator(".steps > li").nth(step).locator("button.primary").click()
