@@ -2,7 +2,7 @@
 //! early, as `head` does, is no error.
 //!
 //! Keys, values and names are other people's text, and a terminal would obey their control characters. So the
-//! functions here escape them, except [`line`], [`print`] and [`row`]. These pass on colours, and need a user's text as
+//! functions here escape them, except [`line()`], [`print()`] and [`row`]. These pass on colours, and need a user's text as
 //! a [`cell`].
 
 pub mod shell;
@@ -83,7 +83,7 @@ pub fn done(text: impl Display) -> Result<(), Failure> {
         .map_err(|failure| failure.hint("the command did its work; only its output is missing"))
 }
 
-/// Prints a line of data, as [`bytes`] does. If nobody reads the output any more, the command ends, without an error.
+/// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
 pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
     more(write_data(&[line.as_ref(), b"\n"].concat()))
 }

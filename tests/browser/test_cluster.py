@@ -9,15 +9,21 @@ from support import eventually
 
 def cells(page, label):
     """A row of the table of views, by the member's name."""
-    names = page.locator(".views thead th").all_inner_texts()
     row = page.locator(".views tbody tr", has=page.get_by_role("rowheader", name=label, exact=True))
-    return dict(zip(names, row.locator("td").all_inner_texts(), strict=True))
+    # In one step, because the page adds a column whenever it hears of a member.
+    names, texts = row.evaluate(
+        """row => [row.closest(".views").querySelectorAll("thead th"), row.querySelectorAll("td")]
+            .map(cells => [...cells].map(cell => cell.innerText))"""
+    )
+    return dict(zip(names, texts, strict=True))
 
 
 def choose(page, member, action):
     """Uses the menu of a member in the picture."""
     page.get_by_role("button", name=f"Actions of {member}").click()
-    page.get_by_role("group", name=f"Actions of {member}").get_by_role("button", name=f"{action} {member}").click()
+    menu = page.get_by_role("group", name=f"Actions of {member}")
+    # From the beginning of the name, because "Start" is also in "Restart".
+    menu.get_by_role("button", name=re.compile(f"^{action} {member}")).click()
 
 
 def test_shows_the_leader_and_what_each_member_says(page, plain):
@@ -66,7 +72,7 @@ def test_a_leader_without_a_majority_is_called_that(page, cluster):
     choose(page, old, "Isolate")
     expect(page.locator(".links .cut")).to_have_count(4)
     expect(page.get_by_role("img", name=f"{old}: leader without a majority")).to_be_visible()
-    eventually(lambda: cells(page, "Role")[old] == "leader without a majority")
+    eventually(lambda: cells(page, "Role").get(old) == "leader without a majority")
 
 
 def test_a_ring_runs_out_while_a_member_hears_no_leader(page, cluster):
