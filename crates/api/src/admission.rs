@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
+use bellwether_node::Node;
 
 /// As many requests as the limit allows are finished within about this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -28,8 +29,13 @@ pub struct Admission {
 pub struct Permit<'a>(&'a Admission);
 
 impl Admission {
-    pub fn new(max: usize, metrics: Arc<Metrics>) -> Self {
+    fn new(max: usize, metrics: Arc<Metrics>) -> Self {
         Self { max, metrics }
+    }
+
+    /// The limit that a node's settings ask for.
+    pub fn of(node: &Node) -> Self {
+        Self::new(node.config().max_inflight_requests, node.metrics().clone())
     }
 
     pub fn enter(&self) -> Result<Permit<'_>> {

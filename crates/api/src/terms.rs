@@ -60,6 +60,12 @@ pub struct Call {
 }
 
 impl Call {
+    /// Finds the call at a path of gRPC.
+    pub fn find<'a>(calls: &'a [Call], path: &str) -> Option<&'a Call> {
+        let name = path.strip_prefix('/')?;
+        calls.iter().find(|call| call.name == name)
+    }
+
     /// The name without its package, such as `KV/Range`. Our metrics use it as a label.
     pub fn label(&self) -> &'static str {
         self.name.rsplit('.').next().unwrap_or_default()

@@ -195,8 +195,7 @@ pub fn labels(call: &Call) -> CallLabels {
 
 /// Finds the call at a path of gRPC.
 pub fn find_call(path: &str) -> Option<&'static Call> {
-    let name = path.strip_prefix('/')?;
-    CALLS.iter().find(|call| call.name == name)
+    Call::find(CALLS, path)
 }
 
 /// A layer for the gRPC services. It refuses calls that are not in the table, and tells the handler which

@@ -17,7 +17,7 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 
 async fn direct() -> Direct {
     let node = leading_node().await;
-    let admission = Admission::new(node.config().max_inflight_requests, node.metrics().clone());
+    let admission = Admission::of(&node);
     let session = node.session(Caller::Anybody);
     crate::services(
         session,

@@ -146,7 +146,7 @@ fn http_requests_of_random_pieces_are_answered() {
 }
 
 fn api_of(node: &Node) -> Api {
-    let admission = Arc::new(Admission::new(node.config().max_inflight_requests, node.metrics().clone()));
+    let admission = Arc::new(Admission::of(node));
     Api::new(node.session(Caller::Anybody), admission, Default::default(), Arc::default(), Default::default())
 }
 

@@ -5,13 +5,13 @@
 
 use std::path::PathBuf;
 
-use bellwether_base::env::supervisor::{self, Done, NodeAction, Request};
+use bellwether_base::env::supervisor::NodeAction;
 use bellwether_base::types::ElectionPolicy;
 use bellwether_client::Client;
 use parking_lot::Mutex;
 
 use crate::lessons::Lesson;
-use crate::player::Explained;
+use crate::player::{Explained, ask_up};
 
 pub(crate) struct ElectionSwitch {
     /// The control socket of the `up` that runs the nodes.
@@ -60,20 +60,15 @@ impl ElectionSwitch {
         let leads = |url: &str| {
             statuses.iter().any(|(at, status)| at == url && status.as_ref().is_ok_and(|it| it.leads()))
         };
-        let mut nodes = self.ask(NodeAction::List, String::new()).await?.nodes;
+        let mut nodes = ask_up(&self.socket, NodeAction::List, String::new()).await?.nodes;
         nodes.sort_by_key(|node| leads(&node.url));
         for node in nodes {
-            self.ask(NodeAction::Restart, node.node_id).await?;
+            ask_up(&self.socket, NodeAction::Restart, node.node_id).await?;
         }
 
         self.state.lock().is_pending = false;
         Ok(vec![
             format!("The nodes were restarted, one at a time, with the election policy {policy}.").into(),
         ])
-    }
-
-    async fn ask(&self, action: NodeAction, node: String) -> Result<Done, String> {
-        let reply = supervisor::ask(&self.socket, &Request::new(action, node)).await;
-        reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))?
     }
 }

@@ -1,10 +1,10 @@
 //! Plays the steps of a lesson in a running laboratory: causes the step's faults, sends its requests, and
 //! waits for the expected results.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_base::env::supervisor::{self, NodeAction, NodeProcess, ProcessState};
+use bellwether_base::env::supervisor::{self, Done, NodeAction, NodeProcess, ProcessState};
 use bellwether_client::{Ack, Client, NodeStatus};
 use http::Method;
 use tokio::sync::watch;
@@ -45,6 +45,12 @@ pub type Played = Result<Vec<String>, String>;
 /// Each request and its response follow the sentence that explains them.
 pub(crate) fn lines(events: Vec<Event>) -> Vec<String> {
     events.into_iter().flat_map(|event| [Some(event.text), event.exchange]).flatten().collect()
+}
+
+/// Sends a request to the `bellwether up` that listens on this control socket.
+pub(crate) async fn ask_up(socket: &Path, action: NodeAction, node: String) -> Result<Done, String> {
+    let reply = supervisor::ask(socket, &supervisor::Request::new(action, node)).await;
+    reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))?
 }
 
 /// Repeats a look until it finds something. Returns `None` if that takes too long.
@@ -153,9 +159,7 @@ impl Player {
         if !begins {
             self.note_leader().await;
         }
-        let request = supervisor::Request::new(action, node.clone());
-        let reply = supervisor::ask(&self.socket, &request).await;
-        reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))??;
+        ask_up(&self.socket, action, node.clone()).await?;
         let what = match action {
             NodeAction::Kill => "was killed, without any warning to the others",
             NodeAction::Stop => "has shut down",

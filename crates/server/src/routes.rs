@@ -52,8 +52,7 @@ pub static CALLS: &[Call] = &{
 
 /// Finds the call at a path of gRPC.
 pub fn find_call(path: &str) -> Option<&'static Call> {
-    let name = path.strip_prefix('/')?;
-    CALLS.iter().find(|call| call.name == name)
+    Call::find(CALLS, path)
 }
 
 /// The status of a call that no service has.

@@ -37,7 +37,7 @@ impl Protocols {
     }
 
     fn limited_by(node: &Node, long_calls: LongCalls) -> Self {
-        let admission = Arc::new(Admission::new(node.config().max_inflight_requests, node.metrics().clone()));
+        let admission = Arc::new(Admission::of(node));
         let long_reads = Arc::<LongReadQueue>::default();
         // This session names no user. Each request gets its own session, made from its headers.
         let session = node.session(Caller::Anybody);
