@@ -1,4 +1,4 @@
-//! What the client protocols share.
+//! The parts that both client protocols share.
 //!
 //! Plain HTTP and etcd's gRPC arrive on the same port and reach the same node, so they must obey the same limits and
 //! know the same users. For example, 1,000 requests over HTTP leave 1,000 fewer places for calls over gRPC. Both

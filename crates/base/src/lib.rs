@@ -1,4 +1,4 @@
-//! What every part of Bellwether shares.
+//! The types and seams that every part of Bellwether shares.
 //!
 //! The most important thing here is the *seam* to the outside world ([`env`](mod@env)). A node never opens a file or a
 //! socket, reads the wall clock, or draws a random number by itself: it asks its [`env::World`]. The program passes in

@@ -39,7 +39,7 @@ pub struct Player {
 
 /// The events of a step, or the reason why it did not have an expected result.
 pub type Explained = Result<Vec<Event>, String>;
-/// The same as text.
+/// The events of a step as lines of text, or the reason for its failure.
 pub type Played = Result<Vec<String>, String>;
 
 /// Each request and its response follow the sentence that explains them.

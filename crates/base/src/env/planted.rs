@@ -1,7 +1,7 @@
 //! Bugs that the simulation plants, one at a time, to prove that its checks notice them.
 //!
-//! Each bug is one line at the place where a programmer could make the mistake, behind [`is_planted`]. What a bug
-//! needs beyond that line is in the module `planted` of its crate.
+//! Each bug is one line at the place where a programmer could make the mistake, behind [`is_planted`]. Any further code
+//! of a bug is in the module `planted` of its crate.
 //! The planted bug belongs to the thread, like the seed in `random`. In a build without the feature
 //! `testing`, [`is_planted`] is always `false`, and the compiler removes the bug.
 

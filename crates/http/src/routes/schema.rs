@@ -1,4 +1,4 @@
-//! What a route takes and returns, for `/openapi.json` and for the tests that try every route.
+//! The schemas of a route's request and reply, for `/openapi.json` and for the tests that try every route.
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};

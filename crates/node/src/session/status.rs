@@ -30,7 +30,7 @@ pub struct Leadership {
     pub recovered: bool,
 }
 
-/// What a node knows about itself and its cluster.
+/// A node's view of itself and its cluster.
 // `GET /status` shows a new field as soon as `Session::status` gives it a value. It shows the skipped ones in a form or
 // at a place of their own, or not at all.
 #[derive(Clone, Debug, Serialize, JsonSchema)]

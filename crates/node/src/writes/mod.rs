@@ -295,7 +295,7 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
     answers.send();
 }
 
-/// What the node's other services need.
+/// Methods for the node's other services.
 impl Writes {
     /// Replicates a command of this node itself. Refused if another member is the leader.
     pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<()> {

@@ -86,7 +86,7 @@ pub enum Decision {
     TransferTo(MemberId),
 }
 
-/// What this node does now. The rules for unfit nodes and for new clusters come before any policy.
+/// Decides this node's next step. The rules for unfit nodes and for new clusters come before any policy.
 pub fn decide(name: ElectionPolicy, view: &ElectionView) -> Decision {
     match view.fitness {
         Fitness::Able => first_election(policy(name), view).unwrap_or_else(|| policy(name).decide(view)),

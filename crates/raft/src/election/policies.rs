@@ -5,9 +5,9 @@ use std::cmp::Ordering;
 use super::{Decision, ElectionView, ranked};
 use bellwether_base::types::{ElectionPolicy, MemberName};
 
-/// What distinguishes one policy from another.
+/// The rules in which policies differ.
 pub trait Policy: Sync {
-    /// What a node that is fit to lead does now.
+    /// Decides the next step of a node that is fit to lead.
     fn decide(&self, view: &ElectionView) -> Decision;
 
     /// `Less` if the first name has its turn before the second. The order also chooses the first leader of a new

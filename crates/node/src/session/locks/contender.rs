@@ -47,7 +47,7 @@ pub struct Served {
     pub revision: Revision,
 }
 
-/// What a request must undo if its client does not get the lock.
+/// The change that a request must undo if its client does not get the lock.
 enum Undo {
     Nothing,
     /// Revoke the lease, which no other request knows.

@@ -1,4 +1,4 @@
-//! What a server that stops waits for.
+//! The requests for which a stopping server waits.
 
 use super::*;
 
