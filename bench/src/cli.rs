@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 
 const EXAMPLE: &str = "\
 Example:
-  bellwether-bench compare --quick --dir target/bench/data \\
+  bellwether-bench compare --heavy --quick --dir target/bench/data \\
       --bellwether target/release/bellwether --etcd ETCD
 To load a cluster that runs already: bellwether bench";
 

@@ -1,18 +1,17 @@
-//! The comparison: alternating rounds of Bellwether and etcd, and the [`Page`] with the results.
+//! The comparisons with etcd. Each run writes one [`Page`].
 //!
-//! A round starts an empty cluster of each system, measures both in turn ([`round`]), takes further
-//! measurements on a second pair of clusters ([`returns`]), and removes everything. If the machine becomes
-//! slower or faster meanwhile, both systems are affected. The page ([`report`]) shows the medians over all
-//! rounds, and their ratio. Both systems run with their defaults on the same disk, and both sync every write
-//! before they acknowledge it.
+//! The default run measures throughput and CPU time with a client that we did not write ([`ordinary`]). Others
+//! measure the cost of growing data ([`growth`]), ten million keys and a million watches ([`scale`]), the effect of
+//! requests for very many keys on other clients ([`heavy`]), and the cost of authentication and TLS ([`secured`]).
 //!
-//! Three other pages have separate runs: the cost of growing data ([`growth`]), the effect of requests for
-//! very many keys on other clients ([`heavy`]), and the cost of authentication and TLS ([`secured`]).
+//! The run with our own lean load generator adds latencies and outages. Each of its rounds measures a cluster of each
+//! system ([`round`]), and then a second pair ([`returns`]). Its page ([`report`]) shows the medians of the rounds.
 
 mod accepted;
 mod growth;
 mod heavy;
 mod loads;
+mod ordinary;
 mod outages;
 mod page;
 mod plots;
@@ -20,9 +19,11 @@ mod report;
 mod returns;
 mod round;
 mod samples;
+mod scale;
 mod secured;
 mod spent;
 mod spread;
+mod system;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,6 +47,8 @@ const FSYNC_WINDOW: Duration = Duration::from_secs(1);
 const FEW_CONNECTIONS: usize = 3;
 /// Enough clients to fill a store quickly. The speed of a fill is not a result.
 const FILL_CLIENTS: usize = 64;
+/// The runs whose systems and rows cannot be chosen.
+const FIXED_SYSTEMS: [&str; 4] = ["lean", "growth", "scale", "secured"];
 
 #[derive(Debug, clap::Args)]
 pub struct Compare {
@@ -56,6 +59,18 @@ pub struct Compare {
     /// The etcd binary
     #[arg(long, value_name = "PATH")]
     etcd: PathBuf,
+
+    /// The program from bench/client, for the default run
+    #[arg(long, value_name = "PATH")]
+    client: Option<PathBuf>,
+
+    /// Also measure this earlier Bellwether binary, in the default run or with --heavy
+    #[arg(long, value_name = "NAME=PATH", value_parser = system::named, conflicts_with_all = FIXED_SYSTEMS)]
+    before: Vec<(String, String)>,
+
+    /// Also measure Bellwether with this setting, in the default run or with --heavy
+    #[arg(long, value_name = "VARIABLE=VALUE", value_parser = system::named, conflicts_with_all = FIXED_SYSTEMS)]
+    with: Vec<(String, String)>,
 
     /// A directory for the data of the clusters, on the disk to measure
     #[arg(long, value_name = "DIR")]
@@ -73,24 +88,33 @@ pub struct Compare {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
 
+    /// Measure with our own load generator instead, also latencies and outages
+    #[arg(long, group = "page")]
+    lean: bool,
+
     /// Measure the cost of growing data instead, which takes much longer
-    #[arg(long, conflicts_with = "rounds")]
+    #[arg(long, group = "page", conflicts_with = "rounds")]
     growth: bool,
 
-    /// With --growth: the sizes, in revisions [default: 10000,1000000,10000000]
-    #[arg(long, value_name = "N", value_delimiter = ',', requires = "growth")]
+    /// Measure ten million keys and a million watches instead, without etcd
+    #[arg(long, group = "page", conflicts_with = "rounds")]
+    scale: bool,
+
+    /// The sizes: revisions with --growth [default: 10000,1000000,10000000], keys with --scale [default:
+    /// 1000000,10000000]
+    #[arg(long, value_name = "N", value_delimiter = ',')]
     sizes: Vec<u64>,
 
     /// Measure requests for very many keys instead, and their effect on other clients
-    #[arg(long, conflicts_with_all = ["rounds", "growth"])]
+    #[arg(long, group = "page", conflicts_with = "rounds")]
     heavy: bool,
 
-    /// With --heavy: only the rows with this text in their names, such as "watch"
-    #[arg(long, value_name = "TEXT", requires = "heavy")]
+    /// Only the rows with this text in their names, such as "watch", in the default run or with --heavy
+    #[arg(long, value_name = "TEXT", conflicts_with_all = FIXED_SYSTEMS)]
     only: Option<String>,
 
     /// Measure the cost of users, TLS and password guessing instead
-    #[arg(long, conflicts_with_all = ["growth", "heavy"])]
+    #[arg(long, group = "page")]
     secured: bool,
 
     /// Print all samples as one JSON object
@@ -153,8 +177,14 @@ impl Compare {
             Self { growth: true, .. } => self.show(growth::run(&self)).await,
             Self { heavy: true, .. } => self.show(heavy::run(&self)).await,
             Self { secured: true, .. } => self.show(secured::run(&self)).await,
-            _ => self.show(self.all_rounds()).await,
+            Self { scale: true, .. } => self.show(scale::run(&self)).await,
+            Self { lean: true, .. } => self.show(self.all_rounds()).await,
+            _ => self.show(ordinary::run(&self)).await,
         }
+    }
+
+    fn wants(&self, row: &str) -> bool {
+        self.only.as_ref().is_none_or(|text| row.contains(text))
     }
 
     /// Writes or prints the page, and prints its samples as JSON if requested.

@@ -99,7 +99,7 @@ fn introduction(results: &Comparison) -> String {
     );
     format!(
         "{} The disk takes {} `fdatasync`/s from one writer and {} from three at once.\n\n",
-        page::head("Benchmarks", "", &about, results.quick, &results.machine),
+        page::head("With our own load generator", " --lean", &about, results.quick, &results.machine),
         disk(Figure::SyncsByOne),
         disk(Figure::SyncsByThree),
     )

@@ -133,14 +133,7 @@ impl Samples {
     }
 
     pub fn median(&self, figure: Figure) -> Option<f64> {
-        let mut sorted = self.of(figure).to_vec();
-        sorted.sort_by(f64::total_cmp);
-        let middle = sorted.len() / 2;
-        match sorted.len() {
-            0 => None,
-            odd if odd % 2 == 1 => Some(sorted[middle]),
-            _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
-        }
+        median(self.of(figure))
     }
 
     pub fn max(&self, figure: Figure) -> Option<f64> {
@@ -151,6 +144,17 @@ impl Samples {
     pub fn spread(&self, figure: Figure) -> Option<f64> {
         let min = self.of(figure).iter().copied().min_by(f64::total_cmp)?;
         Some((self.max(figure)? - min) / self.median(figure)?)
+    }
+}
+
+pub fn median(values: &[f64]) -> Option<f64> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    let middle = sorted.len() / 2;
+    match sorted.len() {
+        0 => None,
+        odd if odd % 2 == 1 => Some(sorted[middle]),
+        _ => Some((sorted[middle - 1] + sorted[middle]) / 2.0),
     }
 }
 

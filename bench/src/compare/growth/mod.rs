@@ -16,6 +16,7 @@ use bellwether_testkit::{Cluster, NODES, etcd_version};
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::system::ETCD_QUOTA;
 use super::{Compare, FEW_CONNECTIONS, accepted, returns, round};
 use crate::number::count;
 use crate::probe::disk::allocated_bytes;
@@ -34,9 +35,6 @@ const CLIENTS: usize = 64;
 const AFTER_FILL: Duration = Duration::from_secs(5);
 /// The fraction of the revisions that must exist after the fill.
 const LEAST_FILLED: f64 = 0.99;
-/// etcd's default of 2 GiB has room for some seven million revisions of small values. After that, etcd
-/// accepts no more writes.
-const ETCD_QUOTA: &str = "--quota-backend-bytes=17179869184";
 /// Disables compaction. By default, Bellwether keeps the last five million revisions for an hour.
 const BELLWETHER_KEEPS: [(&str, &str); 2] = [("HISTORY_REVISIONS", "0"), ("HISTORY_AGE_MS", "0")];
 

@@ -48,7 +48,7 @@ const CASES: [Case; 10] = [
     case(20, Request::Range, 300_000),
     case(20, Request::Count, 1_000_000),
     case(50, Request::List, 1_000_000),
-    case(1, Request::Delete, 500_000),
+    case(1, Request::Delete, 300_000),
     case(1, Request::Revoke, 200_000),
     Case { value_bytes: LARGE_VALUE_BYTES, ..case(32, Request::LargeValues, 0) },
     case(3, Request::CatchUp, 1_000_000),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, PutRequest, RequestOp, TxnRequest,
@@ -17,14 +17,12 @@ use bytes::Bytes;
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
-use super::cases::{Case, Request};
-
 /// The prefix of all keys, and the first key after them.
 pub const PREFIX: &str = "heavy/";
 pub const END: &str = "heavy0";
 
-/// The time limit, which is enough for the largest fill by etcd on a busy machine.
-const LIMIT: Duration = Duration::from_secs(240);
+/// The time after which a write is given up.
+const LIMIT: Duration = Duration::from_secs(60);
 /// The number of writers that both systems need to write quickly.
 const WRITERS: usize = 64;
 /// Keys in one transaction. Writing a million keys one by one would take minutes, and etcd allows at most
@@ -41,16 +39,12 @@ pub struct Filled {
     pub values: Arc<Values>,
 }
 
-pub async fn run(leader: &Address, case: &Case) -> Result<Filled> {
-    let filled = timeout(LIMIT, fill(leader, case)).await;
-    filled.unwrap_or_else(|_| Err(anyhow!("the store was not filled within {LIMIT:?}")))
-}
-
-async fn fill(leader: &Address, case: &Case) -> Result<Filled> {
+/// Writes this many keys. With `leased`, all of them belong to one lease.
+pub async fn run(leader: &Address, keys: u64, value_bytes: usize, leased: bool) -> Result<Filled> {
     let mut channel = Channel::open(leader, Driver::Runtime).await?;
-    let lease = if case.request == Request::Revoke { grant(&mut channel).await? } else { 0 };
-    let filled = Filled { lease, values: Arc::new(Values::new(case.value_bytes, case.keys)) };
-    let filler = Rc::new(Filler { keys: case.keys, filled: filled.clone(), next: Cell::new(0) });
+    let lease = if leased { grant(&mut channel).await? } else { 0 };
+    let filled = Filled { lease, values: Arc::new(Values::new(value_bytes, keys)) };
+    let filler = Rc::new(Filler { keys, filled: filled.clone(), next: Cell::new(0) });
     let tasks = LocalSet::new();
     let write = |_| tasks.spawn_local(filler.clone().write(channel.clone()));
     let writers: Vec<_> = (0..WRITERS).map(write).collect();
@@ -59,6 +53,10 @@ async fn fill(leader: &Address, case: &Case) -> Result<Filled> {
         writer.await.context("a writer panicked")?.context("filling the store")?;
     }
     Ok(filled)
+}
+
+pub fn key(number: u64) -> Bytes {
+    format!("{PREFIX}{number:09}").into()
 }
 
 async fn grant(channel: &mut Channel) -> Result<i64> {
@@ -84,16 +82,16 @@ impl Filler {
             self.next.set(end);
             let success = (first..end).map(|number| self.put(number)).collect();
             let request = TxnRequest { success, ..TxnRequest::default() };
-            let () = channel.call("/etcdserverpb.KV/Txn", &request).await?;
+            let written = timeout(LIMIT, channel.call("/etcdserverpb.KV/Txn", &request)).await;
+            let () = written.with_context(|| format!("no answer within {LIMIT:?}"))??;
         }
         Ok(())
     }
 
     fn put(&self, number: u64) -> RequestOp {
-        let key = Bytes::from(format!("{PREFIX}{number:09}"));
         let Filled { lease, values } = &self.filled;
         let value = values.get(number).clone();
-        let request = PutRequest { key, value, lease: *lease, ..PutRequest::default() };
+        let request = PutRequest { key: key(number), value, lease: *lease, ..PutRequest::default() };
         RequestOp { request: Some(Operation::RequestPut(request)) }
     }
 }

@@ -11,8 +11,8 @@
 //! run then continues. Every wait has a limit.
 
 mod cases;
-mod fill;
-mod observer;
+pub mod fill;
+pub mod observer;
 mod report;
 mod requests;
 
@@ -21,14 +21,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Address, Target};
-use bellwether_testkit::{Cluster, NODES, etcd_version};
+use bellwether_testkit::{Cluster, etcd_version};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::{Compare, accepted};
 use crate::probe::machine::Machine;
 
-use cases::Case;
+use cases::{Case, Request};
 use observer::{Observer, Seen};
 use requests::Answers;
 
@@ -49,9 +49,8 @@ pub struct HeavyRequests {
 #[derive(Debug, Serialize)]
 struct Row {
     title: String,
-    bellwether: Found,
-    /// `None` for requests that etcd does not have.
-    etcd: Option<Found>,
+    /// By the name of the system. etcd is missing for requests that it does not have.
+    systems: Vec<(String, Found)>,
 }
 
 /// The measurements of one system, or the reason why there are none.
@@ -67,21 +66,18 @@ struct Measured {
 
 pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
     let etcd_version = etcd_version(&compare.etcd)?;
-    let chosen = |case: &Case| compare.only.as_ref().is_none_or(|word| case.title().contains(word));
-    let cases: Vec<Case> = Case::all(compare.quick).filter(chosen).collect();
+    let cases: Vec<Case> = Case::all(compare.quick).filter(|case| compare.wants(&case.title())).collect();
     ensure!(!cases.is_empty(), "no row has the text of --only in its name");
     let dir = compare.dir.join("heavy");
     let mut rows = Vec::new();
     for case in cases {
         let title = case.title();
-        let ours = Cluster::bellwether(&compare.bellwether, &dir, &[])?;
-        let bellwether = found(ours, case, &format!("bellwether: {title}")).await;
-        let mut etcd = None;
-        if case.is_etcds() {
-            let theirs = Cluster::etcd(&compare.etcd, &dir, NODES, &[])?;
-            etcd = Some(found(theirs, case, &format!("etcd: {title}")).await);
+        let mut systems = Vec::new();
+        for system in compare.systems().into_iter().filter(|system| case.is_etcds() || !system.is_etcd()) {
+            let found = found(system.cluster(&dir)?, case, &format!("{}: {title}", system.name)).await;
+            systems.push((system.name, found));
         }
-        rows.push(Row { title, bellwether, etcd });
+        rows.push(Row { title, systems });
     }
     Ok(HeavyRequests { quick: compare.quick, machine: Machine::here(), etcd_version, rows })
 }
@@ -96,10 +92,11 @@ async fn found(cluster: Cluster, case: Case, title: &str) -> Found {
 async fn measure(cluster: Cluster, case: Case) -> Result<Measured> {
     let target = EtcdTarget::new(&cluster.urls(), None)?;
     accepted::start(&cluster, &target).await?;
-    let filled = fill::run(&leader_first(&cluster, &target).await?[0], &case).await?;
+    let leader = &leader_first(&cluster, &target).await?[0];
+    let filled = fill::run(leader, case.keys, case.value_bytes, case.request == Request::Revoke).await?;
     sleep(REST).await;
     let nodes = leader_first(&cluster, &target).await?;
-    let observer = Observer::start(&cluster);
+    let observer = Observer::start(cluster.urls(), cluster.pids());
     sleep(REST).await;
     let answers = requests::send(case, &nodes, &filled).await;
     let seen = observer.finish().await?;

@@ -2,8 +2,8 @@
 //!
 //! One client writes a small value every few milliseconds, to the nodes in turn. Each write has its own time
 //! limit, so a node that hangs delays no other write. The longest time between two accepted writes is the
-//! time that other applications would have waited. Meanwhile the memory of the nodes is observed. The Raft
-//! term before and after the requests shows whether there were elections.
+//! time that other applications would have waited. Meanwhile the nodes are asked for `/livez`, and their memory
+//! is observed. The Raft term before and after the requests shows whether there were elections.
 //!
 //! All this runs on a separate thread, because the main thread is busy with the heavy replies.
 
@@ -16,9 +16,10 @@ use bellwether_etcd_api::etcdserverpb::PutRequest;
 use bellwether_load::probe::process::resident_bytes;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::http::Link;
 use bellwether_load::target::{Address, Driver};
-use bellwether_testkit::Cluster;
 use bytes::Bytes;
+use http::Method;
 use serde::Serialize;
 use tokio::runtime;
 use tokio::sync::oneshot;
@@ -31,8 +32,8 @@ use crate::compare::outages::Accepted;
 const STEP: Duration = Duration::from_millis(5);
 /// The time after which a write is given up.
 const WRITE_LIMIT: Duration = Duration::from_secs(3);
-/// The time between two looks at the nodes' memory.
-const MEMORY_STEP: Duration = Duration::from_millis(50);
+/// The time between two looks at a node's memory, and between two probes.
+const LOOK_STEP: Duration = Duration::from_millis(50);
 /// The time after the heavy requests in which their late effects are observed.
 const AFTER: Duration = Duration::from_secs(1);
 /// The time after the requests in which the cluster must accept a write again.
@@ -50,6 +51,8 @@ pub struct Seen {
     pub gap_seconds: f64,
     /// True if the cluster still accepted no writes when the observer gave up.
     pub is_silent: bool,
+    /// The slowest answer of any node to `/livez`.
+    pub livez_seconds: f64,
     /// `None` if no node reported its term in time.
     pub elections: Option<u64>,
     /// The growth of the node that grew most.
@@ -57,8 +60,7 @@ pub struct Seen {
 }
 
 impl Observer {
-    pub fn start(cluster: &Cluster) -> Self {
-        let (urls, pids) = (cluster.urls(), cluster.pids());
+    pub fn start(urls: Vec<String>, pids: Vec<u32>) -> Self {
         let (ended, until) = oneshot::channel();
         let (tell, seen) = oneshot::channel();
         std::thread::spawn(move || {
@@ -83,6 +85,10 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
         let (accepted, growth) = (Rc::new(Accepted::default()), Rc::new(Cell::new(0)));
         spawn_local(keep_writing(Address::parse_all(urls)?, accepted.clone()));
         spawn_local(keep_weighing(pids.to_vec(), growth.clone()));
+        let slowest = Rc::new(Cell::new(Duration::ZERO));
+        for node in Address::parse_all(urls)? {
+            spawn_local(keep_probing(node, slowest.clone()));
+        }
         // An error means that the sender was dropped, which is the same signal.
         let _ = ended.await;
         let is_silent = !recovers(&accepted).await;
@@ -90,6 +96,7 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
         Ok(Seen {
             gap_seconds: gap.as_secs_f64(),
             is_silent,
+            livez_seconds: slowest.get().as_secs_f64(),
             elections: before.zip(target.term().await.ok()).map(|(before, now)| now.saturating_sub(before)),
             growth_mib: growth.get() as f64 / (1024.0 * 1024.0),
         })
@@ -147,12 +154,24 @@ impl Writer {
     }
 }
 
+/// Asks for `/livez` on a new connection each time, as Kubernetes does, and records the slowest answer.
+async fn keep_probing(node: Address, slowest: Rc<Cell<Duration>>) {
+    let probe = async || Link::open(&node).await?.exchange(node.request(Method::GET, "/livez", Bytes::new())?).await;
+    loop {
+        let began = Instant::now();
+        // Only the time counts: a node that has ended is reported elsewhere.
+        let _ = probe().await;
+        slowest.set(slowest.get().max(began.elapsed()));
+        sleep(LOOK_STEP).await;
+    }
+}
+
 /// Records the largest growth of any node, in bytes.
 async fn keep_weighing(pids: Vec<u32>, growth: Rc<Cell<u64>>) {
     // A node that has ended counts as 0 bytes.
     let weigh = |pid: &u32| resident_bytes(*pid).unwrap_or(0);
     let before: Vec<u64> = pids.iter().map(weigh).collect();
-    let mut steps = interval(MEMORY_STEP);
+    let mut steps = interval(LOOK_STEP);
     loop {
         steps.tick().await;
         let grown = pids.iter().zip(&before).map(|(pid, before)| weigh(pid).saturating_sub(*before));

@@ -12,7 +12,7 @@ impl Page for HeavyRequests {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!(
             "The cost of requests for very many keys, and their effect on another client: three nodes of Bellwether, \
-            and three of etcd {}. [The other benchmarks](throughput.md).",
+            and three of etcd {}. [The other benchmarks](ordinary.md).",
             self.etcd_version,
         );
         let head = page::head("Heavy requests", " --heavy", &about, self.quick, &self.machine);
@@ -21,13 +21,13 @@ impl Page for HeavyRequests {
 }
 
 fn table(rows: &[Row]) -> String {
-    let lines = rows.iter().flat_map(|Row { title, bellwether, etcd }| {
-        let etcd = etcd.as_ref().map(|found| line("", "etcd", found));
-        [line(title, "Bellwether", bellwether)].into_iter().chain(etcd)
+    let lines = rows.iter().flat_map(|Row { title, systems }| {
+        let titles = [title.as_str()].into_iter().chain(std::iter::repeat(""));
+        titles.zip(systems).map(|(title, (system, found))| line(title, system, found))
     });
     page::table(
-        "| | | took, s | no write accepted for, s | elections | memory grew by, MiB | failures |\n\
-        |---|---|---:|---:|---:|---:|---|",
+        "| | | took, s | no write accepted for, s | slowest `/livez`, s | elections | memory grew by, MiB | failures |\n\
+        |---|---|---:|---:|---:|---:|---:|---|",
         lines,
     )
 }
@@ -41,13 +41,14 @@ fn line(title: &str, system: &str, found: &Found) -> Vec<String> {
             vec![
                 number(Some(answers.seconds), 2),
                 format!("{longer}{}", number(Some(seen.gap_seconds), 3)),
+                number(Some(seen.livez_seconds), 3),
                 seen.elections.map_or("–".to_owned(), count),
                 number(Some(seen.growth_mib), 0),
                 trouble.join("; "),
             ]
         }
         Err(why) => {
-            let unknown = ["–"; 4].map(str::to_owned).into_iter();
+            let unknown = ["–"; 5].map(str::to_owned).into_iter();
             unknown.chain([format!("not measured: {}", short(why))]).collect()
         }
     };
@@ -75,6 +76,7 @@ fn method() -> String {
         - Meanwhile another client writes every 5 ms, to the nodes in turn, without waiting for earlier answers. The \
         table shows the longest time between two accepted writes. `>` means that writes were still not accepted \
         {recovery} s after the requests.\n\
+        - Each node is asked for `/livez` every 50 ms, on a new connection.\n\
         - Elections are the growth of the Raft term. Memory is the growth of `VmRSS`, of the node that grew most.\n",
         together = fill::KEYS_IN_A_WRITE,
         limit = requests::LIMIT.as_secs(),
@@ -92,7 +94,7 @@ mod tests {
         let first_error = first_error.map(str::to_owned);
         Measured {
             answers: Answers { seconds: 1.25, clients: 20, failed, first_error },
-            seen: Seen { gap_seconds: 0.5, is_silent: failed > 0, elections: Some(1), growth_mib: 1200.4 },
+            seen: Seen { gap_seconds: 0.5, is_silent: failed > 0, livez_seconds: 0.25, elections: Some(1), growth_mib: 1200.4 },
             ended: None,
         }
     }
@@ -101,14 +103,17 @@ mod tests {
     fn a_row_shows_the_failures() {
         let refused = measured(Some("Unavailable: a|b\nc"));
         let rows = [
-            Row { title: "ranges".into(), bellwether: Ok(measured(None)), etcd: Some(Ok(refused)) },
-            Row { title: "pages".into(), bellwether: Err("the store was not filled".into()), etcd: None },
+            Row {
+                title: "ranges".into(),
+                systems: vec![("Bellwether".into(), Ok(measured(None))), ("etcd".into(), Ok(refused))],
+            },
+            Row { title: "pages".into(), systems: vec![("Bellwether".into(), Err("the store was not filled".into()))] },
         ];
         let text = table(&rows);
         for line in [
-            "| ranges | Bellwether | 1.25 | 0.500 | 1 | 1,200 |  |\n",
-            "|  | etcd | 1.25 | > 0.500 | 1 | 1,200 | 2 of 20 failed: Unavailable: a/b c |\n",
-            "| pages | Bellwether | – | – | – | – | not measured: the store was not filled |\n",
+            "| ranges | Bellwether | 1.25 | 0.500 | 0.250 | 1 | 1,200 |  |\n",
+            "|  | etcd | 1.25 | > 0.500 | 0.250 | 1 | 1,200 | 2 of 20 failed: Unavailable: a/b c |\n",
+            "| pages | Bellwether | – | – | – | – | – | not measured: the store was not filled |\n",
         ] {
             assert!(text.contains(line), "{line} is missing in\n{text}");
         }

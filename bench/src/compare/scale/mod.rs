@@ -1,0 +1,157 @@
+//! Ten times the usual size: the operations whose time depends on all data, at two sizes, and a million
+//! [`watches`].
+//!
+//! The cluster begins with one node, and a second one joins. That member is filled exactly like a replacement, and
+//! three copies of the data would measure how they share one disk and one page cache.
+
+mod report;
+mod watches;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bellwether_etcd_api::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, SnapshotRequest,
+};
+use bellwether_load::target::etcd::EtcdTarget;
+use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::{Address, Driver};
+use bellwether_testkit::Cluster;
+use rustix::process::Signal;
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::heavy::fill;
+use super::heavy::observer::{Observer, Seen};
+use super::round::memory_mib;
+use super::{Compare, accepted};
+use crate::probe::disk::allocated_bytes;
+use crate::probe::machine::Machine;
+
+const SIZES: [u64; 2] = [1_000_000, 10_000_000];
+const QUICK_SIZES: [u64; 2] = [10_000, 100_000];
+const VALUE_BYTES: usize = 1000;
+/// The time after which a step counts as failed.
+const LIMIT: Duration = Duration::from_secs(1200);
+/// The time for the observer's first writes.
+const REST: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Serialize)]
+pub struct Scale {
+    quick: bool,
+    machine: Machine,
+    sizes: Vec<Size>,
+    watches: Vec<watches::Measured>,
+}
+
+#[derive(Debug, Serialize)]
+struct Size {
+    keys: u64,
+    disk_mib: f64,
+    steps: Vec<Step>,
+}
+
+#[derive(Debug, Serialize)]
+struct Step {
+    title: &'static str,
+    seconds: f64,
+    /// The memory of the largest node afterwards.
+    memory_mib: f64,
+    /// The effect on another client. `None` for a restart.
+    seen: Option<Seen>,
+}
+
+pub async fn run(compare: &Compare) -> Result<Scale> {
+    let usual = if compare.quick { QUICK_SIZES } else { SIZES };
+    let keys = if compare.sizes.is_empty() { &usual[..] } else { &compare.sizes };
+    let cluster = || Cluster::bellwether(&compare.bellwether, &compare.dir.join("scale"), &[]);
+
+    let mut watches = Vec::new();
+    for prefixes in [false, true] {
+        let measured = watches::measure(&cluster()?, usual[0], prefixes).await?;
+        eprintln!("{}", serde_json::to_string(&measured)?);
+        watches.push(measured);
+    }
+    let mut sizes = Vec::new();
+    for keys in keys {
+        sizes.push(measure(&cluster()?, *keys).await.with_context(|| format!("{keys} keys"))?);
+    }
+    Ok(Scale { quick: compare.quick, machine: Machine::here(), sizes, watches })
+}
+
+/// Starts the first node alone, and waits until it accepts a write.
+async fn start_alone(cluster: &Cluster) -> Result<()> {
+    cluster.spawn_with(0, &cluster.env_alone(0));
+    accepted::by_any(&EtcdTarget::new(&[cluster.url(0)], None)?).await
+}
+
+async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
+    start_alone(cluster).await?;
+    let first = Address::parse(&cluster.url(0))?;
+    let connect = || Channel::open(&first, Driver::Runtime);
+    let mut steps = Vec::new();
+
+    let write = async { fill::run(&first, keys, VALUE_BYTES, false).await.map(drop) };
+    steps.push(observed(cluster, "write all keys", write).await?);
+    let disk_mib = allocated_bytes(&cluster.data_dir(0))? as f64 / (1024.0 * 1024.0);
+
+    for (title, signal) in [("restart after kill -9", Signal::KILL), ("stop and restart", Signal::TERM)] {
+        let restart = async {
+            cluster.signal(0, signal)?;
+            cluster.wait_end(0).await;
+            start_alone(cluster).await
+        };
+        steps.push(timed(cluster, title, restart).await?);
+    }
+
+    let backup = async {
+        let call = "/etcdserverpb.Maintenance/Snapshot";
+        let bytes = connect().await?.count_reply(call, &SnapshotRequest {}).await?;
+        ensure!(bytes >= keys * VALUE_BYTES as u64, "the backup has only {bytes} bytes");
+        Ok(())
+    };
+    steps.push(observed(cluster, "download a backup", backup).await?);
+
+    let join = async {
+        cluster.spawn_with(1, &cluster.env_to_join(1, 0));
+        let second = EtcdTarget::new(&[cluster.url(1)], None)?;
+        while accepted::everywhere(&second).await.is_err() {
+            cluster.check()?;
+        }
+        Ok(())
+    };
+    steps.push(observed(cluster, "fill a new member", join).await?);
+
+    let mut revision = 0;
+    let delete = async {
+        let half = DeleteRangeRequest { key: fill::key(0), range_end: fill::key(keys / 2), prev_kv: false };
+        let reply: DeleteRangeResponse = connect().await?.call("/etcdserverpb.KV/DeleteRange", &half).await?;
+        revision = reply.header.context("a reply without a header")?.revision;
+        Ok(())
+    };
+    steps.push(observed(cluster, "delete half of the keys at once", delete).await?);
+
+    let request = CompactionRequest { revision: revision + 1, physical: true };
+    let compact = async { connect().await?.call("/etcdserverpb.KV/Compact", &request).await };
+    steps.push(observed(cluster, "compact them away", compact).await?);
+    Ok(Size { keys, disk_mib, steps })
+}
+
+/// Times the work while another client writes.
+async fn observed(cluster: &Cluster, title: &'static str, work: impl Future<Output = Result<()>>) -> Result<Step> {
+    let observer = Observer::start(vec![cluster.url(0)], vec![cluster.pid(0)]);
+    sleep(REST).await;
+    let step = timed(cluster, title, work).await?;
+    let seen = observer.finish().await?;
+    eprintln!("{}", serde_json::to_string(&seen)?);
+    Ok(Step { seen: Some(seen), ..step })
+}
+
+async fn timed(cluster: &Cluster, title: &'static str, work: impl Future<Output = Result<()>>) -> Result<Step> {
+    let began = Instant::now();
+    timeout(LIMIT, work).await.context(title)?.context(title)?;
+    let step = Step { title, seconds: began.elapsed().as_secs_f64(), memory_mib: memory_mib(cluster)?, seen: None };
+    eprintln!("{title}: {:.1} s, {:.0} MiB", step.seconds, step.memory_mib);
+    cluster.check()?;
+    Ok(step)
+}
