@@ -244,11 +244,11 @@ impl<'a> Applying<'a> {
         let range = KeyRange::of_request(&delete.key, &delete.range_end);
         let rows = self.index.live_in(&range);
         self.tail.reserve(rows);
-        let mut previous = Vec::new();
+        let (mut previous, mut last) = (Vec::new(), None);
         loop {
             let wants_previous = delete.prev_kv && self.answering;
             let StoreState { index, leases, tail, view, revision, .. } = &mut **self;
-            let deleted = index.delete_first(&range, ROWS_A_LOCK, |key, latest| {
+            let deleted = index.delete_next(&range, &mut last, KEYS_A_STEP, |key, latest| {
                 if wants_previous {
                     previous.push(read_row(tail, view, latest.id)?);
                 }

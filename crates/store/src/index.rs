@@ -244,6 +244,20 @@ impl Histories {
         std::hint::black_box(keys.fold(0, |all, key| all ^ touch(key.as_ref())));
     }
 
+    /// The histories of these keys, which are prefetched in groups.
+    fn of<'a>(
+        &'a self,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a History)> {
+        let groups = iter::from_fn(move || {
+            let mut group = Vec::with_capacity(PREFETCHED);
+            group.extend(keys.by_ref().take(PREFETCHED));
+            self.prefetch(group.iter());
+            (!group.is_empty()).then_some(group)
+        });
+        groups.flatten().filter_map(|key| Some((key, self.get(key)?)))
+    }
+
     fn all(&self) -> impl Iterator<Item = &History> {
         self.tables.iter().flatten().map(|(_, history)| history)
     }
@@ -412,16 +426,19 @@ impl KeyIndex {
         Ok((before, next))
     }
 
-    /// Deletes the first keys in `range` that exist now, up to `most` of them. Returns their
-    /// number, which is 0 when no key is left. `bury` gets each key with its newest version, and
-    /// returns the id of the tombstone. If `bury` fails, the index is only partly changed.
-    pub fn delete_first<E>(
+    /// Deletes the next keys in `range` that exist now, up to `most` of them. Returns their number,
+    /// which is 0 when no key is left. `last` is the last key that earlier calls have deleted.
+    /// `bury` gets each key with its newest version, and returns the id of the tombstone. If `bury`
+    /// fails, the index is only partly changed.
+    pub fn delete_next<E>(
         &mut self,
         range: &KeyRange,
+        last: &mut Option<Key>,
         most: usize,
         mut bury: impl FnMut(&[u8], Latest) -> Result<RowId, E>,
     ) -> Result<usize, E> {
-        let keys = self.order.end_first(range.bounds(), most);
+        let (start, end) = range.bounds();
+        let keys = self.order.end_first((last.as_deref().map_or(start, Bound::Excluded), end), most);
         self.histories.prefetch(keys.iter());
         for key in &keys {
             if let Entry::Occupied(mut known) = self.histories.entry(key) {
@@ -430,6 +447,7 @@ impl KeyIndex {
             }
         }
         self.versions += keys.len() as u64;
+        *last = keys.last().cloned();
         Ok(keys.len())
     }
 
@@ -452,8 +470,7 @@ impl KeyIndex {
         let one = one.filter(|(_, history)| history.latest.is_live());
         let live = bounds.into_iter().flat_map(|(start, end)| {
             let keys = self.order.live_from(start).map(Key::as_slice);
-            keys.take_while(move |key| is_before(key, end))
-                .filter_map(|key| Some((key, self.histories.get(key)?)))
+            self.histories.of(keys.take_while(move |key| is_before(key, end)))
         });
         one.into_iter().chain(live)
     }
@@ -470,8 +487,7 @@ impl KeyIndex {
 
     fn between<'a>(&'a self, (start, end): Bounds<'a>) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         let keys = self.order.from(start).map(|(key, _)| key.as_slice());
-        keys.take_while(move |key| is_before(key, end))
-            .filter_map(|key| Some((key, self.histories.get(key)?)))
+        self.histories.of(keys.take_while(move |key| is_before(key, end)))
     }
 
     /// The keys in `range` that exist now, in order.

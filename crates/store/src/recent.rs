@@ -3,7 +3,8 @@
 //! of date. Rows that compaction removed are not read any more, and leave the cache in time.
 
 use hashbrown::DefaultHashBuilder;
-use quick_cache::sync::{Cache, DefaultLifecycle};
+use parking_lot::Mutex;
+use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 use super::row::RowId;
@@ -15,8 +16,11 @@ const ROW_BYTES: usize = 200;
 /// The size of a typical row, in bytes. The cache uses it only to decide how many ids of evicted
 /// rows it remembers.
 const TYPICAL_ROW_BYTES: u64 = 500;
+const CACHE_LINE_BYTES: usize = 64;
+/// The CPU prefetches the rest of a longer value by itself.
+const PREFETCHED_LINES: usize = 8;
 
-pub(super) struct RecentRows(Cache<RowId, KeyValue, Size, DefaultHashBuilder>);
+pub(super) struct RecentRows(Mutex<Cache<RowId, KeyValue, Size, DefaultHashBuilder>>);
 
 #[derive(Clone)]
 struct Size;
@@ -34,31 +38,40 @@ impl RecentRows {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes)
             .estimated_items_capacity((bytes / TYPICAL_ROW_BYTES) as usize)
-            // With several shards, a hash would decide which rows are kept. Simulated nodes must do
-            // the same in each run.
-            .shards(1)
             .build()
             .expect("all that is needed is set");
-        Self(Cache::with_options(options, Size, DefaultHashBuilder::default(), DefaultLifecycle::default()))
+        let cache =
+            Cache::with_options(options, Size, DefaultHashBuilder::default(), DefaultLifecycle::default());
+        Self(Mutex::new(cache))
     }
 
     /// The largest size of the cache, in bytes.
     pub fn room(&self) -> u64 {
-        self.0.capacity()
+        self.0.lock().capacity()
     }
 
     pub fn get(&self, id: RowId) -> Option<KeyValue> {
-        self.0.get(&id)
+        self.0.lock().get(&id).cloned()
+    }
+
+    /// Loads these rows into the CPU's cache, as the index does with its histories. [`RecentRows::get`]
+    /// waits for one row after the other, because its lock and reference counts order all memory accesses.
+    pub fn prefetch(&self, ids: impl Iterator<Item = RowId>) {
+        let cache = self.0.lock();
+        let rows: Vec<&KeyValue> = ids.filter_map(|id| cache.peek(&id)).collect();
+        let lines =
+            rows.iter().flat_map(|row| row.value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCHED_LINES));
+        std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
     }
 
     /// Adds a row. Other rows may have to leave the cache.
     pub fn add(&self, id: RowId, row: KeyValue) {
-        self.0.insert(id, row);
+        self.0.lock().insert(id, row);
     }
 
     /// Removes a row that was changed on purpose.
     pub fn remove(&self, id: RowId) {
-        self.0.remove(&id);
+        self.0.lock().remove(&id);
     }
 }
 

@@ -53,6 +53,13 @@ impl Found {
         }
     }
 
+    fn id_in_table(&self) -> Option<RowId> {
+        match self {
+            Found::InTail(_) => None,
+            Found::InTable(id) => Some(*id),
+        }
+    }
+
     /// Reads the row without its value. The result has the value only if that costs nothing.
     fn peek(&self, view: &View) -> io::Result<KeyValue> {
         match self {
@@ -192,6 +199,10 @@ impl Scan {
 
     /// Reads some of the rows that were found, and gives `take` the rows that are ready.
     pub fn read(&mut self, view: &View, take: &mut dyn FnMut(KeyValue)) -> io::Result<()> {
+        if self.found.len() > 1 && !self.query.keys_only {
+            view.recent.prefetch(self.found.iter().take(STEP_ROWS).filter_map(Found::id_in_table));
+        }
+
         let mut bytes = 0;
         for _ in 0..STEP_ROWS {
             let row = match &mut self.stage {

@@ -498,7 +498,7 @@ pub(super) struct View {
     answers: ReadOnlyTable<u64, &'static [u8]>,
     times: ReadOnlyTable<u64, (u64, u64, u64)>,
     pub meta: Meta,
-    recent: Arc<RecentRows>,
+    pub recent: Arc<RecentRows>,
     file: Arc<dyn File>,
     /// Dropped after `rows`: the transaction must end before its database closes, and the database
     /// must close before the disk is released.
