@@ -33,7 +33,7 @@ pub struct LeaderTransfer {
 impl LeaderTransfer {
     /// Hands over the leadership of a node in alarm, as soon as another member can take over.
     pub async fn give_way(self: Arc<Self>, health: Arc<Health>) {
-        let mut ticks = tokio::time::interval(GIVE_WAY);
+        let mut ticks = self.consensus.ticks(GIVE_WAY);
         loop {
             ticks.tick().await;
             if health.is_in_alarm() && !health.is_draining() {

@@ -25,8 +25,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
-
 use crate::health::Health;
 use crate::lease_clock::LeaseClock;
 use crate::writes::Writes;
@@ -90,8 +88,7 @@ pub struct Leases {
 
 impl Leases {
     pub async fn look_after(self) {
-        let mut ticks = tokio::time::interval(LOOK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = self.consensus.ticks(LOOK);
         loop {
             ticks.tick().await;
             while self.do_duty().await {}

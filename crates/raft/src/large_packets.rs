@@ -35,8 +35,9 @@ impl Consensus {
     pub async fn watch_large_packets(self) {
         let restrictions = self.pool().restrictions().clone();
         let (mut committed, mut progress_at) = (None, Instant::now());
+        let mut ticks = self.ticks(LOOK);
         loop {
-            tokio::time::sleep(LOOK).await;
+            ticks.tick().await;
             let view = self.view();
             if !view.engine_leads || view.committed == view.last_log || view.committed != committed {
                 (committed, progress_at) = (view.committed, Instant::now());

@@ -41,6 +41,7 @@ pub mod reported_role;
 mod runtime;
 mod state_machine;
 mod testing;
+mod ticks;
 mod tie_break;
 pub mod timing;
 pub mod types;
@@ -417,12 +418,12 @@ impl Consensus {
     /// Returns the reason when the engine has stopped by itself. It checks the state from time to time,
     /// because every entry would wake a waiter.
     pub async fn stopped(&self) -> String {
-        let metrics = self.inner.raft.metrics();
+        let (metrics, mut ticks) = (self.inner.raft.metrics(), self.ticks(self.timing().heartbeat));
         loop {
             if let Err(fatal) = &metrics.borrow_watched().running_state {
                 return fatal.to_string();
             }
-            tokio::time::sleep(self.timing().heartbeat).await;
+            ticks.tick().await;
         }
     }
 

@@ -86,13 +86,16 @@ pub async fn run(consensus: Consensus) {
         lost_leader: None,
         led: None,
     };
+    // Some changes come without an event: a lease runs out in silence.
+    let mut ticks = consensus.ticks(consensus.timing().heartbeat);
     loop {
         let changes = consensus.changes();
         narrator.look();
-        // Some changes come without an event: a lease runs out in silence.
-        let heartbeat = consensus.timing().heartbeat;
-        let pause = if narrator.untold_since.is_some() { heartbeat.min(SETTLE) } else { heartbeat };
-        let _ = tokio::time::timeout(pause, changes).await;
+        tokio::select! { biased;
+            () = changes => {}
+            _ = ticks.tick() => {}
+            () = tokio::time::sleep(SETTLE), if narrator.untold_since.is_some() => {}
+        }
     }
 }
 

@@ -52,7 +52,7 @@ impl DiskSpace {
     /// are no further writes.
     pub async fn limit_log(self: Arc<Self>) {
         let most = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
-        let mut ticks = tokio::time::interval(DISK_CHECK);
+        let mut ticks = self.consensus.ticks(DISK_CHECK);
         loop {
             ticks.tick().await;
             self.consensus.tell_durable();
@@ -65,7 +65,7 @@ impl DiskSpace {
     /// Refuses writes that grow the store while there is no space, and accepts them again by
     /// itself.
     pub async fn watch_space(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(SPACE_CHECK);
+        let mut ticks = self.consensus.ticks(SPACE_CHECK);
         let (mut was_low, mut was_full, mut last_low) = (false, false, None);
         loop {
             ticks.tick().await;
@@ -97,7 +97,7 @@ impl DiskSpace {
 
     /// Lets another node lead while this node's disk does not finish a write of the log, and others do.
     pub async fn watch_stalls(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(SPACE_CHECK);
+        let mut ticks = self.consensus.ticks(SPACE_CHECK);
         let (mut others_done_since, mut told) = (None::<Instant>, None::<Instant>);
         loop {
             ticks.tick().await;

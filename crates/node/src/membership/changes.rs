@@ -279,8 +279,9 @@ impl Members {
     /// puts the addresses of members that moved into the membership.
     pub async fn look_after(self: Arc<Self>) {
         let mut silent = SilentMembers::default();
+        let mut ticks = self.consensus.ticks(LOOK);
         loop {
-            tokio::time::sleep(LOOK).await;
+            ticks.tick().await;
             let view = self.consensus.view();
             let leads = leads_as_voter(self.consensus.me(), &view);
             if !leads || !view.membership_committed || self.health.is_draining() {

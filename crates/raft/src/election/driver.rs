@@ -109,17 +109,19 @@ pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Me
         transfer_pause: TRANSFER_PAUSE,
         waiting_for: None,
     };
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let consensus = driver.consensus.clone();
-    let mut ended = std::pin::pin!(consensus.leader_ended());
-    loop {
-        tokio::select! { biased;
-            () = &mut ended => ended.set(consensus.leader_ended()),
-            _ = ticks.tick() => {}
+    let mut ticks = consensus.ticks(period);
+    let looking = async {
+        let mut ended = std::pin::pin!(consensus.leader_ended());
+        loop {
+            tokio::select! { biased;
+                () = &mut ended => ended.set(consensus.leader_ended()),
+                _ = ticks.tick() => {}
+            }
+            driver.look().await;
         }
-        driver.look().await;
-    }
+    };
+    futures::future::join(consensus.tick_engine_while_leading(), looking).await;
 }
 
 impl Driver {
