@@ -65,7 +65,12 @@ pub async fn restart(cluster: &Cluster, target: &EtcdTarget, key: &str) -> Resul
 }
 
 /// Writes a new key, starts this node, and waits until the node itself returns the key.
-pub async fn until_it_shows(cluster: &Cluster, target: &EtcdTarget, node: usize, key: &str) -> Result<Duration> {
+pub async fn until_it_shows(
+    cluster: &Cluster,
+    target: &EtcdTarget,
+    node: usize,
+    key: &str,
+) -> Result<Duration> {
     let mut leader = target.session(Route::Leader).await?;
     leader.put(key, &Bytes::from_static(b"1")).await?;
     let began = Instant::now();

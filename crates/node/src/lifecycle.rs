@@ -134,10 +134,7 @@ impl Node {
             false => Faults::default(),
         };
         let health = Arc::new(Health::new(identity.alarm.clone()));
-        let limits = watch::limits::Limits {
-            window_bytes: config.memory.watch_bytes,
-            ..watch::limits::Limits::new(config.watch_progress_interval)
-        };
+        let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
         let config = Arc::new(config);
         let local = Arc::new(LocalNode {
@@ -415,14 +412,14 @@ impl Node {
         tokio::select! { biased;
             why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
             exit = self.shared.bootstrap.watch_over(consensus) => exit,
-            why = failure_of(&self.shared.health) => Exit::Failed(why),
+            why = failure_of(&self.shared.health, consensus) => Exit::Failed(why),
         }
     }
 }
 
 /// Returns with the reason once some part of the node has reported a failure.
-async fn failure_of(health: &Health) -> String {
-    let mut ticks = tokio::time::interval(FAILURE_CHECK);
+async fn failure_of(health: &Health, consensus: &Consensus) -> String {
+    let mut ticks = consensus.ticks(FAILURE_CHECK);
     loop {
         ticks.tick().await;
         if let Some(why) = health.failure() {

@@ -156,7 +156,8 @@ impl Writer {
 
 /// Asks for `/livez` on a new connection each time, as Kubernetes does, and records the slowest answer.
 async fn keep_probing(node: Address, slowest: Rc<Cell<Duration>>) {
-    let probe = async || Link::open(&node).await?.exchange(node.request(Method::GET, "/livez", Bytes::new())?).await;
+    let probe =
+        async || Link::open(&node).await?.exchange(node.request(Method::GET, "/livez", Bytes::new())?).await;
     loop {
         let began = Instant::now();
         // Only the time counts: a node that has ended is reported elsewhere.

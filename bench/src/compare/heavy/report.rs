@@ -94,7 +94,13 @@ mod tests {
         let first_error = first_error.map(str::to_owned);
         Measured {
             answers: Answers { seconds: 1.25, clients: 20, failed, first_error },
-            seen: Seen { gap_seconds: 0.5, is_silent: failed > 0, livez_seconds: 0.25, elections: Some(1), growth_mib: 1200.4 },
+            seen: Seen {
+                gap_seconds: 0.5,
+                is_silent: failed > 0,
+                livez_seconds: 0.25,
+                elections: Some(1),
+                growth_mib: 1200.4,
+            },
             ended: None,
         }
     }
@@ -107,7 +113,10 @@ mod tests {
                 title: "ranges".into(),
                 systems: vec![("Bellwether".into(), Ok(measured(None))), ("etcd".into(), Ok(refused))],
             },
-            Row { title: "pages".into(), systems: vec![("Bellwether".into(), Err("the store was not filled".into()))] },
+            Row {
+                title: "pages".into(),
+                systems: vec![("Bellwether".into(), Err("the store was not filled".into()))],
+            },
         ];
         let text = table(&rows);
         for line in [

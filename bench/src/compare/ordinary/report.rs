@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn ratios_are_taken_within_each_round() {
         let system = |name: &str, rates: [f64; 3]| {
-            let round = |per_second| Round { idle_cores: 0.01, loads: vec![Measured { per_second, cpu_us: 50.0 }] };
+            let round =
+                |per_second| Round { idle_cores: 0.01, loads: vec![Measured { per_second, cpu_us: 50.0 }] };
             Results { name: name.to_owned(), rounds: rates.map(round).into() }
         };
         let results = Ordinary {

@@ -138,7 +138,11 @@ async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
 }
 
 /// Times the work while another client writes.
-async fn observed(cluster: &Cluster, title: &'static str, work: impl Future<Output = Result<()>>) -> Result<Step> {
+async fn observed(
+    cluster: &Cluster,
+    title: &'static str,
+    work: impl Future<Output = Result<()>>,
+) -> Result<Step> {
     let observer = Observer::start(vec![cluster.url(0)], vec![cluster.pid(0)]);
     sleep(REST).await;
     let step = timed(cluster, title, work).await?;
@@ -147,10 +151,15 @@ async fn observed(cluster: &Cluster, title: &'static str, work: impl Future<Outp
     Ok(Step { seen: Some(seen), ..step })
 }
 
-async fn timed(cluster: &Cluster, title: &'static str, work: impl Future<Output = Result<()>>) -> Result<Step> {
+async fn timed(
+    cluster: &Cluster,
+    title: &'static str,
+    work: impl Future<Output = Result<()>>,
+) -> Result<Step> {
     let began = Instant::now();
     timeout(LIMIT, work).await.context(title)?.context(title)?;
-    let step = Step { title, seconds: began.elapsed().as_secs_f64(), memory_mib: memory_mib(cluster)?, seen: None };
+    let step =
+        Step { title, seconds: began.elapsed().as_secs_f64(), memory_mib: memory_mib(cluster)?, seen: None };
     eprintln!("{title}: {:.1} s, {:.0} MiB", step.seconds, step.memory_mib);
     cluster.check()?;
     Ok(step)

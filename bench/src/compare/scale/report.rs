@@ -6,7 +6,8 @@ use crate::number::{count, number};
 
 impl Page for Scale {
     fn markdown(&self, _: Option<&str>) -> String {
-        let about = "The operations whose cost depends on all data of a node. [The other benchmarks](ordinary.md).";
+        let about =
+            "The operations whose cost depends on all data of a node. [The other benchmarks](ordinary.md).";
         let head = page::head("Ten times the usual size", " --scale", about, self.quick, &self.machine);
         let sizes: String = self.sizes.iter().map(table).collect();
         let watches = page::table(

@@ -30,7 +30,8 @@ pub async fn measure(cluster: &Cluster, watches: u64, prefixes: bool) -> Result<
     let mut channel = Channel::open(&Address::parse(&cluster.url(0))?, Driver::Runtime).await?;
     let create = |number| {
         let range_end = if prefixes { fill::key(number + 1) } else { Default::default() };
-        let create = WatchCreateRequest { key: fill::key(number), range_end, ..WatchCreateRequest::default() };
+        let create =
+            WatchCreateRequest { key: fill::key(number), range_end, ..WatchCreateRequest::default() };
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     };
 

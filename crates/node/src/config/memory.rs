@@ -14,6 +14,11 @@ const OWN_BYTES: usize = 32 * MIB;
 const MIN_LIMIT_BYTES: usize = 64 * MIB;
 /// The memory that an old revision takes in the key index.
 const REVISION_BYTES: usize = 20;
+/// The memory of a watch with a short key.
+const WATCH_BYTES: usize = 500;
+/// The number of watches that even a small node allows. Unlike a cache, watches do not fill their share by
+/// themselves, so it is not set aside for them.
+const MIN_WATCHES: usize = 100_000;
 
 /// The most memory that each part of a node may take, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +46,8 @@ pub struct Memory {
     pub range_bytes: usize,
     /// The revisions to keep, unless `HISTORY_REVISIONS` is set.
     pub history_revisions: usize,
+    /// The number of watches: as many as fit into a quarter of the memory.
+    pub watches: usize,
 }
 
 impl Memory {
@@ -61,6 +68,8 @@ impl Memory {
         range_bytes: usize::MAX,
         // With small values, this many revisions take about 100 MB of memory and 2 GB of disk.
         history_revisions: 5_000_000,
+        // A gigabyte, which a machine can usually spare. A higher limit of memory allows more.
+        watches: 2_000_000,
     };
 
     /// Returns the sizes for a process that may use `limit` bytes of memory, or the reason why a node
@@ -87,6 +96,7 @@ impl Memory {
             page_bytes: full.page_bytes.min(free / 32),
             range_bytes: if limit == usize::MAX { full.range_bytes } else { free / 16 },
             history_revisions: full.history_revisions.min(free / 8 / REVISION_BYTES),
+            watches: if limit == usize::MAX { full.watches } else { MIN_WATCHES.max(free / 4 / WATCH_BYTES) },
         })
     }
 }
@@ -124,7 +134,15 @@ mod tests {
     fn with_much_memory_or_no_limit_the_sizes_are_full() {
         assert_eq!(Memory::within(None), Ok(Memory::FULL));
         let much = Memory::within(Some(4 << 30)).expect("enough");
-        assert_eq!(Memory { range_bytes: usize::MAX, ..much }, Memory::FULL);
+        assert_eq!(Memory { range_bytes: usize::MAX, watches: Memory::FULL.watches, ..much }, Memory::FULL);
+    }
+
+    #[test]
+    fn the_number_of_watches_follows_the_limit() {
+        let watches = |mib: usize| Memory::within(Some((mib * MIB) as u64)).expect("enough").watches;
+        assert_eq!(watches(128), MIN_WATCHES);
+        assert!((1_000_000..1_100_000).contains(&watches(2048)));
+        assert!(watches(20 * 1024) > 10_000_000);
     }
 
     #[test]

@@ -18,15 +18,8 @@ pub struct Watches {
     /// The session that created the latest watch. All watches of a stream belong to the same client.
     session: Session,
     stream: WatchStream,
-    judged: BTreeMap<i64, Judged>,
-}
-
-/// The keys of a watch, and the value of [`Store::auth_revision`] when the watch was last allowed.
-///
-/// [`Store::auth_revision`]: bellwether_store::Store::auth_revision
-struct Judged {
-    range: KeyRange,
-    at: u64,
+    /// For each watch, the store's `auth_revision` when the watch was last allowed.
+    judged: BTreeMap<i64, u64>,
 }
 
 /// A message to the client of a stream.
@@ -64,12 +57,11 @@ impl Watches {
         session: &Session,
         spec: WatchSpec,
     ) -> Result<Result<CreatedWatch, RefusedWatch>> {
-        let range = spec.subject.range.clone();
-        let at = allowed_at(session, &range)?;
+        let at = allowed_at(session, &spec.subject.range)?;
         self.session = session.clone();
         let created = self.stream.create(spec);
         if let Ok(created) = &created {
-            self.judged.insert(created.id, Judged { range, at });
+            self.judged.insert(created.id, at);
         }
         Ok(created)
     }
@@ -111,9 +103,10 @@ impl Watches {
     /// Checks the permission again if users or permissions have changed since the last check.
     fn authorize_again(&mut self, id: i64) -> Result<()> {
         if let Some(judged) = self.judged.get_mut(&id)
-            && self.session.store().auth_revision() != judged.at
+            && self.session.store().auth_revision() != *judged
+            && let Some(subject) = self.stream.subject(id)
         {
-            judged.at = allowed_at(&logged_in_now(&self.session), &judged.range)?;
+            *judged = allowed_at(&logged_in_now(&self.session), &subject.range)?;
         }
         Ok(())
     }

@@ -4,7 +4,8 @@
 //! these events. When the window is full, the oldest events are dropped. The group has no events up
 //! to and including its `floor`: a watcher that still needs one of them must read the store.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -13,9 +14,9 @@ use super::subject::Subject;
 use bellwether_base::types::Revision;
 
 pub struct Group {
-    pub subject: Subject,
+    pub subject: Arc<Subject>,
     /// Keys in the hub's list of watchers.
-    pub watchers: BTreeSet<usize>,
+    pub watchers: Vec<usize>,
     /// Number of watchers that have events to take, from this group or, if they are slow, from the store.
     pub behind: usize,
     /// `events` has all events of this subject after this revision, up to the hub's revision.
@@ -25,8 +26,9 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn new(subject: Subject, floor: Revision) -> Self {
-        let (watchers, events) = (BTreeSet::new(), VecDeque::new());
+    pub fn new(subject: Arc<Subject>, floor: Revision) -> Self {
+        // Most groups have one watcher.
+        let (watchers, events) = (Vec::with_capacity(1), VecDeque::new());
         Self { subject, watchers, behind: 0, floor, events, bytes: 0 }
     }
 

@@ -7,12 +7,13 @@ use bellwether_store::PageLimit;
 
 /// Streams open at the same time. Each is an HTTP/2 stream with its own buffers, about 10 KiB.
 pub const MAX_STREAMS: usize = 10_000;
-/// Watches on one stream. An etcd client puts all its watches on one stream.
-pub const MAX_WATCHES_PER_STREAM: usize = 20_000;
-/// Watches on this node. A watch with a short key takes less than 1 KB.
-pub const MAX_WATCHES: usize = 100_000;
-/// Bytes in the keys and range ends of all watches together.
-pub const MAX_KEY_BYTES: usize = 64 << 20;
+/// Watches on one stream, where an etcd client puts all of its own. Closing a stream with this many holds up the
+/// others for a tenth of a second.
+pub const MAX_WATCHES_PER_STREAM: usize = 100_000;
+/// The keys and range ends of all watches together may have this many bytes for each watch that the node allows,
+/// but at least [`MIN_KEY_BYTES`].
+const KEY_BYTES_PER_WATCH: usize = 128;
+const MIN_KEY_BYTES: usize = 64 << 20;
 /// Entries in the queue that says which events the window drops first. Each entry stands for a
 /// piece of one group's events.
 pub const WINDOW_PIECES: usize = 1 << 16;
@@ -51,13 +52,13 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn new(progress_interval: Duration) -> Self {
+    pub fn new(memory: &Memory, progress_interval: Duration) -> Self {
         Self {
             streams: MAX_STREAMS,
             watches_per_stream: MAX_WATCHES_PER_STREAM,
-            watches: MAX_WATCHES,
-            key_bytes: MAX_KEY_BYTES,
-            window_bytes: Memory::FULL.watch_bytes,
+            watches: memory.watches,
+            key_bytes: MIN_KEY_BYTES.max(memory.watches * KEY_BYTES_PER_WATCH),
+            window_bytes: memory.watch_bytes,
             window_pieces: WINDOW_PIECES,
             response_bytes: RESPONSE_BYTES,
             feed_page: FEED_PAGE,

@@ -54,6 +54,8 @@ struct Watcher {
     id: i64,
     stream: usize,
     group: usize,
+    /// Its position among the watchers of the group.
+    place: usize,
     /// The lowest revision that it has not been given.
     next: Revision,
     behind: bool,
@@ -95,7 +97,7 @@ pub enum Next {
 /// A page that must be read from the store for a slow watcher.
 pub struct CatchUp {
     pub watcher: usize,
-    pub subject: Subject,
+    pub subject: Arc<Subject>,
     pub after: Revision,
 }
 
@@ -146,6 +148,11 @@ impl WatchState {
 
     pub fn subject(&self, group: usize) -> &Subject {
         &self.groups[group].subject
+    }
+
+    pub fn subject_of_watch(&self, stream: usize, id: i64) -> Option<Arc<Subject>> {
+        let watcher = &self.watchers[*self.streams[stream].by_id.get(&id)?];
+        Some(self.groups[watcher.group].subject.clone())
     }
 
     pub fn ended(&self) -> Option<Ended> {
@@ -209,11 +216,11 @@ impl WatchState {
         let id = self.streams[stream].choose_id(id)?;
         let next = start.map_or(current + 1, |start| start.max(1));
         self.key_bytes += subject.bytes();
-        let group = self.group(subject);
-        let (behind, slow) = (false, false);
-        let watcher = Watcher { id, stream, group, next, behind, slow, progress, quiet: true };
+        let group = self.group(subject.detached());
+        let (place, behind, slow) = (self.groups[group].watchers.len(), false, false);
+        let watcher = Watcher { id, stream, group, place, next, behind, slow, progress, quiet: true };
         let number = self.watchers.insert(watcher);
-        self.groups[group].watchers.insert(number);
+        self.groups[group].watchers.push(number);
         self.streams[stream].by_id.insert(id, number);
         self.metrics.watchers.inc();
         if next <= self.revision {
@@ -236,7 +243,7 @@ impl WatchState {
         Ok(())
     }
 
-    fn group(&mut self, subject: Subject) -> usize {
+    fn group(&mut self, subject: Arc<Subject>) -> usize {
         if let Some(group) = self.subjects.group(&subject) {
             return group;
         }
@@ -260,7 +267,10 @@ impl WatchState {
         self.metrics.watchers.dec();
         let group = &mut self.groups[watcher.group];
         self.key_bytes -= group.subject.bytes();
-        group.watchers.remove(&number);
+        group.watchers.swap_remove(watcher.place);
+        if let Some(moved) = group.watchers.get(watcher.place) {
+            self.watchers[*moved].place = watcher.place;
+        }
         if watcher.behind {
             self.one_less_behind(watcher.group);
         }

@@ -9,7 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use super::event::Encoded;
 use super::state::{CatchUp, Next};
-use super::{CreatedWatch, Delivery, Ended, Hub, RefusedWatch, WatchSpec};
+use super::{CreatedWatch, Delivery, Ended, Hub, RefusedWatch, Subject, WatchSpec};
 use bellwether_base::types::Revision;
 use bellwether_store::{HistoryRow, ReadError};
 
@@ -53,6 +53,11 @@ impl WatchStream {
     /// Returns false if the stream has no such watch.
     pub fn cancel(&mut self, id: i64) -> bool {
         self.hub.inner.state.lock().cancel(self.number, id)
+    }
+
+    /// `None` if the stream has no such watch.
+    pub fn subject(&self, id: i64) -> Option<Arc<Subject>> {
+        self.hub.inner.state.lock().subject_of_watch(self.number, id)
     }
 
     /// Asks for one [`Delivery::Progress`] for all watches of the stream, sent when they have

@@ -1,12 +1,16 @@
 //! Finds the groups of watchers that a changed key belongs to.
 //!
 //! Single keys are found by hash and ranges in an interval tree. So the cost of a change depends on
-//! its own watchers, not on the number of watchers of other keys.
+//! its own watchers, not on the number of watchers of other keys. A node may have millions of
+//! subjects, so each is stored once, and the indexes only point to it.
 
+use std::cmp::Ordering;
+use std::hash::BuildHasher;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 use interavl::IntervalTree;
 
 use bellwether_store::{Change, KeyRange};
@@ -34,6 +38,17 @@ impl Subject {
         }
     }
 
+    /// Copies the keys, because slices of a request would keep the connection's whole buffer in memory.
+    pub(super) fn detached(&self) -> Arc<Self> {
+        let copy = |key: &Bytes| Bytes::copy_from_slice(key);
+        let range = match &self.range {
+            KeyRange::One(key) => KeyRange::One(copy(key)),
+            KeyRange::Between(start, end) => KeyRange::Between(copy(start), copy(end)),
+            KeyRange::From(start) => KeyRange::From(copy(start)),
+        };
+        Arc::new(Self { range, ..*self })
+    }
+
     pub fn bytes(&self) -> usize {
         match &self.range {
             KeyRange::One(key) | KeyRange::From(key) => key.len(),
@@ -42,88 +57,125 @@ impl Subject {
     }
 }
 
-/// A position between keys, used as a bound of ranges.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Edge {
+/// The start or the end of a subject's range.
+#[derive(Clone, Debug)]
+struct Edge {
+    subject: Arc<Subject>,
+    is_end: bool,
+}
+
+/// The place of an edge among the keys.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Place<'a> {
     /// Directly before this key (`false`) or directly after it (`true`).
-    At(Bytes, bool),
+    At(&'a [u8], bool),
     End,
 }
 
 impl Edge {
-    fn around(key: &Bytes) -> Range<Self> {
-        Edge::At(key.clone(), false)..Edge::At(key.clone(), true)
+    fn both(subject: &Arc<Subject>) -> Range<Self> {
+        Self { subject: subject.clone(), is_end: false }..Self { subject: subject.clone(), is_end: true }
+    }
+
+    fn place(&self) -> Place<'_> {
+        match (&self.subject.range, self.is_end) {
+            (KeyRange::One(key), is_end) => Place::At(key, is_end),
+            (KeyRange::Between(start, _) | KeyRange::From(start), false) => Place::At(start, false),
+            (KeyRange::Between(_, end), true) => Place::At(end, false),
+            (KeyRange::From(_), true) => Place::End,
+        }
     }
 }
 
-/// The number of each subject's group, and indexes to find the groups by key.
+impl Ord for Edge {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.place().cmp(&other.place())
+    }
+}
+
+impl PartialOrd for Edge {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Edge {
+    fn eq(&self, other: &Self) -> bool {
+        self.place() == other.place()
+    }
+}
+
+impl Eq for Edge {}
+
+/// A subject, and the number of its group.
+type Entry = (Arc<Subject>, usize);
+
+/// Finds the groups by key. Subjects that differ only in their filters share a hash, or a node of the tree.
 #[derive(Default)]
 pub struct Subjects {
-    groups: HashMap<Subject, usize>,
-    exact: HashMap<Bytes, Vec<usize>>,
-    ranges: IntervalTree<Edge, Vec<usize>>,
+    exact: HashTable<Entry>,
+    hasher: DefaultHashBuilder,
+    ranges: IntervalTree<Edge, Vec<Entry>>,
     /// Number of subjects with `previous`.
     with_previous: usize,
 }
 
 impl Subjects {
-    pub fn group(&self, subject: &Subject) -> Option<usize> {
-        self.groups.get(subject).copied()
+    pub fn group(&self, subject: &Arc<Subject>) -> Option<usize> {
+        let is_it = |(known, _): &Entry| known == subject;
+        let found = match &subject.range {
+            KeyRange::One(_) => self.exact.find(self.hasher.hash_one(&subject.range), is_it),
+            _ => self.ranges.get(&Edge::both(subject))?.iter().find(|entry| is_it(entry)),
+        };
+        found.map(|(_, group)| *group)
     }
 
     pub fn any_with_previous(&self) -> bool {
         self.with_previous > 0
     }
 
-    pub fn insert(&mut self, subject: &Subject, group: usize) {
-        self.groups.insert(subject.clone(), group);
+    /// Adds a subject that has no group yet.
+    pub fn insert(&mut self, subject: &Arc<Subject>, group: usize) {
         self.with_previous += usize::from(subject.previous);
-        match edges(&subject.range) {
-            Err(key) => self.exact.entry(key.clone()).or_default().push(group),
-            Ok(range) => match self.ranges.get_mut(&range) {
-                Some(groups) => groups.push(group),
-                None => drop(self.ranges.insert(range, vec![group])),
-            },
+        let entry = (subject.clone(), group);
+        if let KeyRange::One(_) = subject.range {
+            let hash = |(subject, _): &Entry| self.hasher.hash_one(&subject.range);
+            self.exact.insert_unique(hash(&entry), entry, hash);
+        } else if let Some(entries) = self.ranges.get_mut(&Edge::both(subject)) {
+            entries.push(entry);
+        } else {
+            self.ranges.insert(Edge::both(subject), vec![entry]);
         }
     }
 
-    pub fn remove(&mut self, subject: &Subject) {
-        let Some(group) = self.groups.remove(subject) else { return };
+    /// Removes a subject that has a group.
+    pub fn remove(&mut self, subject: &Arc<Subject>) {
         self.with_previous -= usize::from(subject.previous);
-        match edges(&subject.range) {
-            Err(key) => {
-                if let Some(groups) = self.exact.get_mut(key) {
-                    groups.retain(|other| *other != group);
-                    if groups.is_empty() {
-                        self.exact.remove(key);
-                    }
-                }
+        if let KeyRange::One(_) = subject.range {
+            let hash = self.hasher.hash_one(&subject.range);
+            if let Ok(entry) = self.exact.find_entry(hash, |(known, _)| known == subject) {
+                entry.remove();
             }
-            Ok(range) => {
-                if let Some(groups) = self.ranges.get_mut(&range) {
-                    groups.retain(|other| *other != group);
-                    if groups.is_empty() {
-                        self.ranges.remove(&range);
-                    }
-                }
+        } else if let Some(entries) = self.ranges.get_mut(&Edge::both(subject)) {
+            entries.retain(|(known, _)| known != subject);
+            if entries.is_empty() {
+                self.ranges.remove(&Edge::both(subject));
             }
         }
     }
 
     /// Adds to `found` the groups whose range contains this key. Their order is the same in every run.
     pub fn find(&self, key: &Bytes, found: &mut Vec<usize>) {
-        found.extend(self.exact.get(key).into_iter().flatten());
-        let place = Edge::around(key);
-        found.extend(self.ranges.iter_overlaps(&place).flat_map(|(_, groups)| groups));
-    }
-}
+        let range = KeyRange::One(key.clone());
+        let exact = self.exact.iter_hash(self.hasher.hash_one(&range));
+        let before = found.len();
+        found.extend(exact.filter(|(subject, _)| subject.range == range).map(|(_, group)| group));
+        found[before..].sort_unstable();
 
-/// The bounds of a range, or as the error the only key of the range.
-fn edges(range: &KeyRange) -> Result<Range<Edge>, &Bytes> {
-    match range {
-        KeyRange::One(key) => Err(key),
-        KeyRange::Between(start, end) => Ok(Edge::At(start.clone(), false)..Edge::At(end.clone(), false)),
-        KeyRange::From(start) => Ok(Edge::At(start.clone(), false)..Edge::End),
+        let around = Edge::both(&Arc::new(Subject { range, puts: true, deletes: true, previous: false }));
+        found.extend(
+            self.ranges.iter_overlaps(&around).flat_map(|(_, entries)| entries).map(|(_, group)| group),
+        );
     }
 }
 
@@ -164,8 +216,8 @@ mod tests {
             keys in proptest::collection::vec(key(), 1..10),
         ) {
             let mut all = Subjects::default();
-            let mut there: Vec<(usize, Subject)> = Vec::new();
-            for (group, subject) in subjects.into_iter().enumerate() {
+            let mut there: Vec<(usize, Arc<Subject>)> = Vec::new();
+            for (group, subject) in subjects.into_iter().map(Arc::new).enumerate() {
                 if all.group(&subject).is_none() {
                     all.insert(&subject, group);
                     there.push((group, subject));
