@@ -3,25 +3,22 @@
 //! The index is in memory. On open it is rebuilt from the table, or mostly from a `checkpoint` if
 //! one fits.
 //!
-//! Keys are found by hash. A search in an ordered tree of 100 thousand keys misses the processor's
+//! Keys are found by hash (`histories`). A search in an ordered tree of 100 thousand keys misses the processor's
 //! cache a dozen times, and took a third of a follower's time. The order of the keys is stored
 //! separately (`order`), for ranges and for counts. Only keys that are created, deleted or
 //! forgotten change the order.
 //!
-//! A key with one version takes about 130 bytes, which include the key itself up to 23 bytes.
+//! A key with one version takes about 120 bytes, which include the key itself up to 23 bytes.
 //! Longer keys are on the heap, once. The index copies each key, because a slice of a log entry's
 //! buffer would keep the whole entry in memory.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::hash::BuildHasher;
 use std::io;
 use std::iter;
 use std::ops::Bound;
 
-use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashTable};
-
+use super::histories::{Histories, SlottedKey};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
 use super::types::KeyRange;
@@ -159,116 +156,30 @@ impl History {
 
 pub(super) type Key = hipstr::HipByt<'static>;
 
-/// The number of hash tables. A full table moves all its keys to a larger one, and no reader can
-/// use the index meanwhile. With this many tables, even ten million keys move in steps of a few
-/// milliseconds.
-const TABLES: usize = 256;
-/// The number of keys whose histories are fetched at once by work on all keys.
-const PREFETCHED: usize = 64;
-
 /// The change that a new version made to the history of its key.
 struct Updated {
     before: Option<Latest>,
     next: Latest,
     /// The key, if it is new in the index.
-    new_key: Option<Key>,
+    new_key: Option<SlottedKey>,
 }
 
-/// The histories of all keys.
-struct Histories {
-    tables: Box<[HashTable<(Key, History)>]>,
-    /// The hasher has a random seed, so that clients cannot choose keys that collide.
-    hasher: DefaultHashBuilder,
-}
-
-impl Default for Histories {
-    fn default() -> Self {
-        let tables = std::iter::repeat_with(HashTable::new).take(TABLES).collect();
-        Self { tables, hasher: DefaultHashBuilder::default() }
-    }
-}
-
-impl Histories {
-    /// The hash of the key, and the number of its table. Within a table, the lowest and the highest
-    /// bits of the hash are used, so the number comes from other bits.
-    fn place(&self, key: &[u8]) -> (u64, usize) {
-        let hash = self.hasher.hash_one(key);
-        (hash, (hash >> 32) as usize % TABLES)
-    }
-
-    fn get(&self, key: &[u8]) -> Option<&History> {
-        let (hash, table) = self.place(key);
-        let found = self.tables[table].find(hash, |(known, _)| *known == key);
-        found.map(|(_, history)| history)
-    }
-
-    fn entry(&mut self, key: &[u8]) -> Entry<'_, (Key, History)> {
-        let (hash, table) = self.place(key);
-        let hasher = &self.hasher;
-        let rehash = |(known, _): &(Key, History)| hasher.hash_one(known.as_slice());
-        self.tables[table].entry(hash, |(known, _)| *known == key, rehash)
-    }
-
-    /// See [`KeyIndex::update`].
-    fn update<E>(
-        &mut self,
-        key: &[u8],
-        make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
-    ) -> Result<Updated, E> {
-        match self.entry(key) {
-            Entry::Occupied(mut known) => {
-                let (_, history) = known.get_mut();
-                let before = Some(history.latest).filter(Latest::is_live);
-                let next = make(before)?;
-                history.push(next);
-                Ok(Updated { before, next, new_key: None })
-            }
-            Entry::Vacant(place) => {
-                let next = make(None)?;
-                let key = Key::from(key);
-                place.insert((key.clone(), History { latest: next, older: None }));
-                Ok(Updated { before: None, next, new_key: Some(key) })
-            }
-        }
-    }
-
-    /// Loads the histories of some keys into the processor's cache. The reads do not depend on each
-    /// other, so the processor waits for all of them together. Work on one key after the other
-    /// would wait for each. For a million keys, this saves half of the time.
-    fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
-        let touch = |key: &[u8]| {
-            let (hash, table) = self.place(key);
-            let found = self.tables[table].find(hash, |_| true);
-            found.map_or(0, |(known, history)| known.len() as u64 ^ history.latest.version)
-        };
-        std::hint::black_box(keys.fold(0, |all, key| all ^ touch(key.as_ref())));
-    }
-
-    /// The histories of these keys, which are prefetched in groups.
-    fn of<'a>(
-        &'a self,
-        mut keys: impl Iterator<Item = &'a [u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], &'a History)> {
-        let groups = iter::from_fn(move || {
-            let mut group = Vec::with_capacity(PREFETCHED);
-            group.extend(keys.by_ref().take(PREFETCHED));
-            self.prefetch(group.iter());
-            (!group.is_empty()).then_some(group)
-        });
-        groups.flatten().filter_map(|key| Some((key, self.get(key)?)))
-    }
-
-    fn all(&self) -> impl Iterator<Item = &History> {
-        self.tables.iter().flatten().map(|(_, history)| history)
-    }
-
-    /// Adds a key that is not in the index.
-    fn insert_new(&mut self, key: Key, history: History) {
-        let (hash, table) = self.place(&key);
-        let hasher = &self.hasher;
-        let rehash = |(known, _): &(Key, History)| hasher.hash_one(known.as_slice());
-        self.tables[table].insert_unique(hash, (key, history), rehash);
-    }
+/// See [`KeyIndex::update`].
+fn update<E>(
+    histories: &mut Histories,
+    key: &[u8],
+    make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
+) -> Result<Updated, E> {
+    let Some(slot) = histories.slot_of(key) else {
+        let next = make(None)?;
+        let new_key = histories.insert_new(Key::from(key), History { latest: next, older: None });
+        return Ok(Updated { before: None, next, new_key: Some(new_key) });
+    };
+    let history = &mut histories[slot];
+    let before = Some(history.latest).filter(Latest::is_live);
+    let next = make(before)?;
+    history.push(next);
+    Ok(Updated { before, next, new_key: None })
 }
 
 /// An index that is being built. The order of the keys is cheaper to make from all keys at once.
@@ -276,31 +187,34 @@ impl Histories {
 pub(super) struct Unordered {
     histories: Histories,
     /// All keys without duplicates, in the order in which they were added.
-    keys: Vec<Key>,
+    keys: Vec<SlottedKey>,
 }
 
 impl Unordered {
     pub fn last(&self) -> Option<&Key> {
-        self.keys.last()
+        self.keys.last().map(|last| &last.key)
     }
 
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
+    fn all(&self) -> impl Iterator<Item = &History> {
+        self.keys.iter().map(|key| &self.histories[key.slot])
+    }
+
     /// The number of keys that exist now.
     pub fn live(&self) -> u64 {
-        self.histories.all().filter(|history| history.latest.is_live()).count() as u64
+        self.all().filter(|history| history.latest.is_live()).count() as u64
     }
 
     pub fn versions(&self) -> u64 {
-        self.histories.all().map(History::versions).sum()
+        self.all().map(History::versions).sum()
     }
 
     /// Adds a key that is not in the index.
     pub fn push(&mut self, key: Key, history: History) {
-        self.histories.insert_new(key.clone(), history);
-        self.keys.push(key);
+        self.keys.push(self.histories.insert_new(key, history));
     }
 
     /// See [`KeyIndex::update`].
@@ -309,7 +223,7 @@ impl Unordered {
         key: &[u8],
         make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
     ) -> Result<(Option<Latest>, Latest), E> {
-        let Updated { before, next, new_key } = self.histories.update(key, make)?;
+        let Updated { before, next, new_key } = update(&mut self.histories, key, make)?;
         self.keys.extend(new_key);
         Ok((before, next))
     }
@@ -325,14 +239,10 @@ impl Unordered {
     /// Visits every key, and removes those for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&mut History) -> io::Result<bool>) -> io::Result<()> {
         let mut kept = Vec::with_capacity(self.keys.len());
-        for some in std::mem::take(&mut self.keys).chunks(PREFETCHED) {
-            self.histories.prefetch(some.iter());
-            for key in some {
-                let Entry::Occupied(mut known) = self.histories.entry(key) else { continue };
-                match keep(&mut known.get_mut().1)? {
-                    true => kept.push(key.clone()),
-                    false => drop(known.remove()),
-                }
+        for key in std::mem::take(&mut self.keys) {
+            match keep(&mut self.histories[key.slot])? {
+                true => kept.push(key),
+                false => self.histories.remove(key.slot),
             }
         }
         self.keys = kept;
@@ -344,11 +254,9 @@ impl Unordered {
         // The keys are usually sorted, or consist of long sorted runs. For such input, a stable
         // sort is faster than an unstable one.
         self.keys.sort();
-        let histories = &self.histories;
-        let is_live = |key: &Key| histories.get(key).is_some_and(|history| history.latest.is_live());
-        let order = KeyOrder::from_sorted(self.keys.chunks(PREFETCHED).flat_map(|some| {
-            histories.prefetch(some.iter());
-            some.iter().map(|key| (key.clone(), is_live(key)))
+        let order = KeyOrder::from_sorted(self.keys.into_iter().map(|key| {
+            let is_live = self.histories[key.slot].latest.is_live();
+            (key, is_live)
         }));
         KeyIndex { histories: self.histories, order, versions }
     }
@@ -416,7 +324,7 @@ impl KeyIndex {
         key: &[u8],
         make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
     ) -> Result<(Option<Latest>, Latest), E> {
-        let Updated { before, next, new_key } = self.histories.update(key, make)?;
+        let Updated { before, next, new_key } = update(&mut self.histories, key, make)?;
         match new_key {
             Some(key) => self.order.insert(key, next.is_live()),
             None if next.is_live() != before.is_some() => self.order.set_live(key, next.is_live()),
@@ -439,15 +347,12 @@ impl KeyIndex {
     ) -> Result<usize, E> {
         let (start, end) = range.bounds();
         let keys = self.order.end_first((last.as_deref().map_or(start, Bound::Excluded), end), most);
-        self.histories.prefetch(keys.iter());
-        for key in &keys {
-            if let Entry::Occupied(mut known) = self.histories.entry(key) {
-                let (_, history) = known.get_mut();
-                history.push(Latest { id: bury(key, history.latest)?, create_revision: 0, version: 0 });
-            }
+        for SlottedKey { key, slot } in &keys {
+            let history = &mut self.histories[*slot];
+            history.push(Latest { id: bury(key, history.latest)?, create_revision: 0, version: 0 });
         }
         self.versions += keys.len() as u64;
-        *last = keys.last().cloned();
+        *last = keys.last().map(|last| last.key.clone());
         Ok(keys.len())
     }
 
@@ -468,10 +373,7 @@ impl KeyIndex {
     pub fn live_range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         let (one, bounds) = self.one_or_bounds(range);
         let one = one.filter(|(_, history)| history.latest.is_live());
-        let live = bounds.into_iter().flat_map(|(start, end)| {
-            let keys = self.order.live_from(start).map(Key::as_slice);
-            self.histories.of(keys.take_while(move |key| is_before(key, end)))
-        });
+        let live = bounds.into_iter().flat_map(|(start, end)| self.before(end, self.order.live_from(start)));
         one.into_iter().chain(live)
     }
 
@@ -486,8 +388,17 @@ impl KeyIndex {
     }
 
     fn between<'a>(&'a self, (start, end): Bounds<'a>) -> impl Iterator<Item = (&'a [u8], &'a History)> {
-        let keys = self.order.from(start).map(|(key, _)| key.as_slice());
-        self.histories.of(keys.take_while(move |key| is_before(key, end)))
+        self.before(end, self.order.from(start).map(|(key, _)| key))
+    }
+
+    /// The keys up to `end`, with their histories.
+    fn before<'a>(
+        &'a self,
+        end: Bound<&'a [u8]>,
+        keys: impl Iterator<Item = &'a SlottedKey>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a History)> {
+        let keys = keys.take_while(move |key| is_before(key.as_slice(), end));
+        keys.map(|key| (key.as_slice(), &self.histories[key.slot]))
     }
 
     /// The keys in `range` that exist now, in order.
@@ -497,12 +408,12 @@ impl KeyIndex {
 
     /// Forgets a version that compaction has removed.
     pub fn forget(&mut self, key: &[u8], id: RowId) {
-        let Entry::Occupied(mut known) = self.histories.entry(key) else { return };
-        let (_, history) = known.get_mut();
+        let Some(slot) = self.histories.slot_of(key) else { return };
+        let history = &mut self.histories[slot];
         if history.latest.id != id {
             self.versions -= u64::from(history.forget(id));
         } else if !history.latest.is_live() && history.older.is_none() {
-            known.remove();
+            self.histories.remove(slot);
             self.order.remove(key);
             self.versions -= 1;
         }

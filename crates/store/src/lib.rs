@@ -57,6 +57,7 @@ mod follow;
 mod found;
 mod frame;
 mod hash;
+mod histories;
 mod idempotency;
 mod index;
 mod leases;

@@ -8,17 +8,17 @@
 //! bits of two blocks. The count takes some tens of steps for a million keys, and a few hundred for
 //! ten million. Each step reads neighbouring memory.
 //!
-//! A block keeps its keys in one piece of memory, which is nearly full: 27 to 35 bytes a key. A
-//! `BTreeSet` of the same keys takes 36 to 48 bytes a key, and cannot count. Published counted
+//! A block keeps its keys in one piece of memory, which is nearly full: 36 to 47 bytes a key. A
+//! `BTreeSet` of the same keys takes a third more, and cannot count. Published counted
 //! trees count all keys, but here the deleted keys must not count, although they stay until
 //! compaction forgets them.
 
 use std::ops::Bound;
 
-use super::index::Key;
+use super::histories::SlottedKey;
 
 /// The number of keys in a block: as many as a `u128` has bits. A new key moves at most half of
-/// them, which is 1.5 KiB.
+/// them, which is 2 KiB.
 const BLOCK_KEYS: usize = 128;
 /// The number of blocks in a chunk.
 const CHUNK_BLOCKS: usize = 128;
@@ -27,7 +27,7 @@ const GROW_KEYS: usize = 16;
 
 /// Up to [`BLOCK_KEYS`] keys in order. A block is never empty.
 struct Block {
-    keys: Vec<Key>,
+    keys: Vec<SlottedKey>,
     /// Bit `n` is set if the key at position `n` exists now.
     live: u128,
 }
@@ -61,7 +61,7 @@ fn below(slot: usize) -> u128 {
 }
 
 impl Block {
-    fn of(key: Key, live: bool) -> Self {
+    fn of(key: SlottedKey, live: bool) -> Self {
         let mut keys = Vec::with_capacity(GROW_KEYS);
         keys.push(key);
         Self { keys, live: u128::from(live) }
@@ -83,7 +83,7 @@ impl Block {
         (self.live & below(slot)).count_ones() as usize
     }
 
-    fn insert(&mut self, slot: usize, key: Key, live: bool) {
+    fn insert(&mut self, slot: usize, key: SlottedKey, live: bool) {
         if self.keys.len() == self.keys.capacity() {
             self.keys.reserve_exact(GROW_KEYS);
         }
@@ -127,7 +127,7 @@ impl Chunk {
 impl KeyOrder {
     /// Makes the order from all keys, which must be sorted. The flag of a key says whether the key
     /// exists now.
-    pub fn from_sorted(keys: impl IntoIterator<Item = (Key, bool)>) -> Self {
+    pub fn from_sorted(keys: impl IntoIterator<Item = (SlottedKey, bool)>) -> Self {
         let mut order = Self::default();
         keys.into_iter().for_each(|(key, live)| order.push(key, live));
         order
@@ -144,11 +144,11 @@ impl KeyOrder {
     }
 
     /// Adds a key that is not in the order.
-    pub fn insert(&mut self, key: Key, live: bool) {
+    pub fn insert(&mut self, key: SlottedKey, live: bool) {
         if self.chunks.is_empty() {
             return self.push(key, live);
         }
-        let mut place = self.find_in_block(&key);
+        let mut place = self.find_in_block(key.as_slice());
         if self.block(place).keys.len() < BLOCK_KEYS {
             self.block_mut(place).insert(place.slot, key, live);
         } else if place.slot == BLOCK_KEYS {
@@ -180,7 +180,7 @@ impl KeyOrder {
 
     /// Marks the first existing keys within the bounds as deleted, and returns them. One call takes
     /// up to `most` keys, all from the same block. The result is empty when no key is left.
-    pub fn end_first(&mut self, (start, end): (Bound<&[u8]>, Bound<&[u8]>), most: usize) -> Vec<Key> {
+    pub fn end_first(&mut self, (start, end): (Bound<&[u8]>, Bound<&[u8]>), most: usize) -> Vec<SlottedKey> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         let Some(first) = walk.next_live() else { return Vec::new() };
         let chunk = &mut self.chunks[first.chunk];
@@ -189,7 +189,7 @@ impl KeyOrder {
         let mut ended = Vec::with_capacity(most.min(left.count_ones() as usize));
         while left != 0 && ended.len() < most {
             let slot = left.trailing_zeros() as usize;
-            if !is_before(&block.keys[slot], end) {
+            if !is_before(block.keys[slot].as_slice(), end) {
                 break;
             }
             ended.push(block.keys[slot].clone());
@@ -223,13 +223,13 @@ impl KeyOrder {
     }
 
     /// All keys from `start` on, in order. The flag of a key says whether the key exists now.
-    pub fn from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&Key, bool)> {
+    pub fn from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&SlottedKey, bool)> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         std::iter::from_fn(move || walk.next())
     }
 
     /// The keys from `start` on that exist now, in order. Deleted keys cost no time.
-    pub fn live_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = &Key> {
+    pub fn live_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = &SlottedKey> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         std::iter::from_fn(move || walk.next_live().map(|place| &self.block(place).keys[place.slot]))
     }
@@ -243,7 +243,7 @@ impl KeyOrder {
     }
 
     /// Adds a key that comes after all others.
-    fn push(&mut self, key: Key, live: bool) {
+    fn push(&mut self, key: SlottedKey, live: bool) {
         self.keys += 1;
         let chunk = match self.chunks.last_mut() {
             Some(chunk) if chunk.blocks.len() < CHUNK_BLOCKS || !is_full(chunk) => chunk,
@@ -385,7 +385,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn next(&mut self) -> Option<(&'a Key, bool)> {
+    fn next(&mut self) -> Option<(&'a SlottedKey, bool)> {
         let block = self.block()?;
         let slot = self.place.slot;
         self.place.slot += 1;

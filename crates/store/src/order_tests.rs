@@ -4,10 +4,16 @@ use std::collections::btree_map::Entry;
 use proptest::prelude::*;
 
 use super::*;
+use crate::histories::Slot;
+use crate::index::Key;
 
 /// Keys that are close to each other, so that blocks fill up and become empty.
 fn key(number: u16) -> Key {
     Key::from(format!("key-{number:05}").into_bytes())
+}
+
+fn slotted(key: Key) -> SlottedKey {
+    SlottedKey { key, slot: Slot::default() }
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +43,7 @@ fn take(edit: Edit, order: &mut KeyOrder, model: &mut BTreeMap<Key, bool>) {
                 let (key, live) = (key(number), number % 3 > 0);
                 if let Entry::Vacant(place) = model.entry(key.clone()) {
                     place.insert(live);
-                    order.insert(key, live);
+                    order.insert(slotted(key), live);
                 }
             }
         }
@@ -62,7 +68,7 @@ fn take(edit: Edit, order: &mut KeyOrder, model: &mut BTreeMap<Key, bool>) {
                 if some.is_empty() {
                     break;
                 }
-                ended.extend(some);
+                ended.extend(some.into_iter().map(|ended| ended.key));
             }
             let modelled = model.range_mut(start..end).filter(|(_, live)| **live);
             let modelled = modelled.map(|(key, live)| {
@@ -77,11 +83,11 @@ fn take(edit: Edit, order: &mut KeyOrder, model: &mut BTreeMap<Key, bool>) {
 fn check(order: &KeyOrder, model: &BTreeMap<Key, bool>, start: u16, end: u16) {
     assert_eq!(order.len(), model.len());
     assert_eq!(order.live(), model.values().filter(|live| **live).count());
-    let all: Vec<_> = order.from(Bound::Unbounded).map(|(key, live)| (key.clone(), live)).collect();
+    let all: Vec<_> = order.from(Bound::Unbounded).map(|(key, live)| (key.key.clone(), live)).collect();
     assert_eq!(all, model.iter().map(|(key, live)| (key.clone(), *live)).collect::<Vec<_>>());
     let (start, end) = (key(start.min(end)), key(start.max(end)));
     for start in [Bound::Unbounded, Bound::Included(start.as_slice()), Bound::Excluded(start.as_slice())] {
-        let from = order.live_from(start).cloned().collect::<Vec<_>>();
+        let from = order.live_from(start).map(|key| key.key.clone()).collect::<Vec<_>>();
         let modelled = model.range::<[u8], _>((start, Bound::Unbounded)).filter(|(_, live)| **live);
         assert_eq!(from, modelled.map(|(key, _)| key.clone()).collect::<Vec<_>>());
         for end in [Bound::Unbounded, Bound::Excluded(end.as_slice()), Bound::Included(end.as_slice())] {
@@ -107,7 +113,7 @@ proptest! {
             take(edit, &mut order, &mut model);
         }
         check(&order, &model, start, end);
-        let sorted = KeyOrder::from_sorted(model.clone());
+        let sorted = KeyOrder::from_sorted(model.iter().map(|(key, live)| (slotted(key.clone()), *live)));
         check(&sorted, &model, start, end);
     }
 }

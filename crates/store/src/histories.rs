@@ -1,0 +1,143 @@
+//! Holds the history of each key in a numbered slot, and finds the slot by the key's hash.
+//!
+//! A request for one key goes through the hash. A range already has the slots, because the `order` stores them
+//! with the keys. Slots are handed out in sequence, and a start loads the keys in order, so the histories of a
+//! range are mostly neighbours in memory.
+
+use std::hash::BuildHasher;
+use std::ops::{Index, IndexMut};
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+
+use super::index::{History, Key};
+
+/// The number of hash tables. A full table moves all its keys to a larger one, and no reader can
+/// use the index meanwhile. With this many tables, even ten million keys move in steps of a few
+/// milliseconds.
+const TABLES: usize = 256;
+/// Slots are allocated in pages of this many, so that they never have to move.
+const PAGE_SLOTS: usize = if cfg!(test) { 4 } else { 1024 };
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot(u32);
+
+/// A key, and the slot of its history.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SlottedKey {
+    pub key: Key,
+    pub slot: Slot,
+}
+
+impl SlottedKey {
+    pub fn as_slice(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+#[derive(Default)]
+struct Slots {
+    /// All pages but the last are full.
+    pages: Vec<Vec<(Key, History)>>,
+    /// The slots of keys that compaction has forgotten.
+    free: Vec<Slot>,
+}
+
+impl Slots {
+    fn get(&self, Slot(number): Slot) -> &(Key, History) {
+        &self.pages[number as usize / PAGE_SLOTS][number as usize % PAGE_SLOTS]
+    }
+
+    fn get_mut(&mut self, Slot(number): Slot) -> &mut (Key, History) {
+        &mut self.pages[number as usize / PAGE_SLOTS][number as usize % PAGE_SLOTS]
+    }
+
+    fn add(&mut self, entry: (Key, History)) -> Slot {
+        if let Some(slot) = self.free.pop() {
+            *self.get_mut(slot) = entry;
+            return slot;
+        }
+        if self.pages.last().is_none_or(|page| page.len() == PAGE_SLOTS) {
+            self.pages.push(Vec::with_capacity(PAGE_SLOTS));
+        }
+        let last = self.pages.len() - 1;
+        let number = last * PAGE_SLOTS + self.pages[last].len();
+        self.pages[last].push(entry);
+        Slot(number.try_into().expect("four billion keys would take half a terabyte of memory"))
+    }
+}
+
+pub(super) struct Histories {
+    slots: Slots,
+    tables: Box<[HashTable<Slot>]>,
+    /// The hasher has a random seed, so that clients cannot choose keys that collide.
+    hasher: DefaultHashBuilder,
+}
+
+impl Default for Histories {
+    fn default() -> Self {
+        let tables = std::iter::repeat_with(HashTable::new).take(TABLES).collect();
+        Self { slots: Slots::default(), tables, hasher: DefaultHashBuilder::default() }
+    }
+}
+
+impl Histories {
+    /// The hash of the key, and the number of its table. Within a table, the lowest and the highest
+    /// bits of the hash are used, so the number comes from other bits.
+    fn place(&self, key: &[u8]) -> (u64, usize) {
+        let hash = self.hasher.hash_one(key);
+        (hash, (hash >> 32) as usize % TABLES)
+    }
+
+    pub fn slot_of(&self, key: &[u8]) -> Option<Slot> {
+        let (hash, table) = self.place(key);
+        self.tables[table].find(hash, |slot| self.slots.get(*slot).0 == key).copied()
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&History> {
+        Some(&self[self.slot_of(key)?])
+    }
+
+    /// Adds a key that is not in the index.
+    pub fn insert_new(&mut self, key: Key, history: History) -> SlottedKey {
+        let (hash, table) = self.place(&key);
+        let slot = self.slots.add((key.clone(), history));
+        let rehash = |slot: &Slot| self.hasher.hash_one(self.slots.get(*slot).0.as_slice());
+        self.tables[table].insert_unique(hash, slot, rehash);
+        SlottedKey { key, slot }
+    }
+
+    /// Forgets the key in this slot. The next new key gets the slot.
+    pub fn remove(&mut self, slot: Slot) {
+        let key = std::mem::take(&mut self.slots.get_mut(slot).0);
+        let (hash, table) = self.place(&key);
+        let entry = self.tables[table].find_entry(hash, |known| *known == slot);
+        entry.expect("a slot in use is in its table").remove();
+        self.slots.free.push(slot);
+    }
+
+    /// Loads the histories of some keys into the CPU's cache. The reads do not depend on each
+    /// other, so the CPU waits for all of them together. Work on one key after the other
+    /// would wait for each. For a million keys, this saves half of the time.
+    pub fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
+        let touch = |key: &[u8]| {
+            let (hash, table) = self.place(key);
+            let found = self.tables[table].find(hash, |_| true).map(|slot| self.slots.get(*slot));
+            found.map_or(0, |(known, history)| known.len() as u64 ^ history.latest().version)
+        };
+        std::hint::black_box(keys.fold(0, |all, key| all ^ touch(key.as_ref())));
+    }
+}
+
+impl Index<Slot> for Histories {
+    type Output = History;
+
+    fn index(&self, slot: Slot) -> &History {
+        &self.slots.get(slot).1
+    }
+}
+
+impl IndexMut<Slot> for Histories {
+    fn index_mut(&mut self, slot: Slot) -> &mut History {
+        &mut self.slots.get_mut(slot).1
+    }
+}
