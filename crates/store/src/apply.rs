@@ -15,8 +15,8 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
-use super::index::Latest;
-use super::row::{Row, RowId};
+use super::index::{Key, Latest};
+use super::row::{Row, RowId, TailRow};
 use super::state::{StoreState, read_row};
 use super::table::invalid;
 use super::types::{KeyRange, KeyValue, Lease, Reply};
@@ -188,7 +188,7 @@ impl<'a> Applying<'a> {
         };
         debug_assert!(id.revision > self.visible, "readers must not see half an entry");
         debug_assert!(latest.is_none_or(|latest| latest.id < id), "the versions of a key are in order");
-        self.tail.push(id, row);
+        self.tail.push(id, TailRow::Value(Box::new(row)));
         self.leases.attach(&put.key, lease);
         self.revision = id.revision;
         let Latest { create_revision, version, .. } = next;
@@ -253,8 +253,8 @@ impl<'a> Applying<'a> {
                     previous.push(read_row(tail, view, latest.id)?);
                 }
                 let id = making.next_row()?;
-                leases.attach(key, 0);
-                tail.push(id, Row::tombstone(Bytes::copy_from_slice(key), latest.id));
+                leases.attach(&key, 0);
+                tail.push(id, TailRow::Tombstone { key, previous: latest.id });
                 *revision = id.revision;
                 io::Result::Ok(id)
             })?;
@@ -281,7 +281,7 @@ impl<'a> Applying<'a> {
             let id = making.next_row()?;
             self.index.record(&key, Latest { id, create_revision: 0, version: 0 });
             self.leases.attach(&key, 0);
-            self.tail.push(id, Row::tombstone(key, old_id));
+            self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id });
             self.revision = id.revision;
             self.worked(1);
         }

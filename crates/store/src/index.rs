@@ -8,7 +8,7 @@
 //! separately (`order`), for ranges and for counts. Only keys that are created, deleted or
 //! forgotten change the order.
 //!
-//! A key with one version takes about 120 bytes, which include the key itself up to 23 bytes.
+//! A key with one version takes about 130 bytes, which include the key itself up to 23 bytes.
 //! Longer keys are on the heap, once. The index copies each key, because a slice of a log entry's
 //! buffer would keep the whole entry in memory.
 
@@ -70,28 +70,47 @@ impl Older {
 #[derive(Debug)]
 pub(super) struct History {
     latest: Latest,
-    /// Boxed, because most keys have no older versions.
-    older: Option<Box<OlderVersions>>,
+    older: OlderVersions,
 }
 
-/// All versions of a key except the newest, oldest first.
+/// All versions of a key except the newest, oldest first. Most keys have at most one, also after they are
+/// deleted, and then need no allocation.
 #[derive(Debug)]
-struct OlderVersions {
-    /// The oldest version. Most changed keys have only one older version, and then need one
-    /// allocation, not two.
-    first: Older,
+enum OlderVersions {
+    None,
+    One(Older),
     /// A queue, because compaction removes versions from the front.
-    rest: VecDeque<Older>,
+    #[expect(clippy::box_collection, reason = "the box keeps the history of every other key small")]
+    Many(Box<VecDeque<Older>>),
+}
+
+impl OlderVersions {
+    fn of(versions: VecDeque<Older>) -> Self {
+        match versions.len() {
+            0 => Self::None,
+            1 => Self::One(versions[0]),
+            _ => Self::Many(Box::new(versions)),
+        }
+    }
+
+    fn slices(&self) -> [&[Older]; 2] {
+        match self {
+            Self::None => [&[], &[]],
+            Self::One(version) => [std::slice::from_ref(version), &[]],
+            Self::Many(versions) => versions.as_slices().into(),
+        }
+    }
+
+    fn before(&self, revision: Revision) -> impl DoubleEndedIterator<Item = Older> {
+        let end = move |versions: &[Older]| versions.partition_point(|version| version.revision < revision);
+        self.slices().into_iter().flat_map(move |versions| &versions[..end(versions)]).copied()
+    }
 }
 
 impl History {
     /// Makes a history from all older versions, oldest first, and the newest one.
     pub fn new(older: Vec<Older>, latest: Latest) -> Self {
-        // This code does not collect a `vec::IntoIter` after its first `next()`, because an
-        // exhausted one becomes a broken queue (rust-lang/rust#162452).
-        let mut rest = VecDeque::from(older);
-        let older = rest.pop_front().map(|first| Box::new(OlderVersions { first, rest }));
-        Self { latest, older }
+        Self { latest, older: OlderVersions::of(older.into()) }
     }
 
     pub fn latest(&self) -> Latest {
@@ -100,11 +119,11 @@ impl History {
 
     /// All versions except the newest, oldest first.
     pub fn older(&self) -> impl Iterator<Item = Older> {
-        self.older.iter().flat_map(|older| iter::once(older.first).chain(older.rest.iter().copied()))
+        self.older.slices().into_iter().flatten().copied()
     }
 
     fn versions(&self) -> u64 {
-        1 + self.older.as_ref().map_or(0, |older| 1 + older.rest.len() as u64)
+        1 + self.older.slices().iter().map(|versions| versions.len() as u64).sum::<u64>()
     }
 
     /// The row with the key's value at revision `at` (`None`: the newest), if the key existed then.
@@ -113,44 +132,42 @@ impl History {
         if self.latest.id.revision <= at {
             return self.latest.is_live().then_some(self.latest.id);
         }
-        let OlderVersions { first, rest } = self.older.as_deref()?;
-        let after = rest.partition_point(|version| version.revision <= at);
-        let version = after.checked_sub(1).map_or(first, |last| &rest[last]);
-        (version.revision <= at && version.live).then(|| version.id())
+        let version = self.older.before(at + 1).next_back()?;
+        version.live.then(|| version.id())
     }
 
     /// The versions before revision `before`, newest first.
     pub fn newest_before(&self, before: Revision) -> impl Iterator<Item = Older> {
         let latest = Older::new(self.latest.id, self.latest.is_live());
-        let older = self.older.iter().flat_map(move |older| {
-            let end = older.rest.partition_point(|version| version.revision < before);
-            older.rest.range(..end).rev().copied().chain(iter::once(older.first))
-        });
-        iter::once(latest).chain(older).filter(move |version| version.revision < before)
+        iter::once(latest)
+            .filter(move |latest| latest.revision < before)
+            .chain(self.older.before(before).rev())
     }
 
     fn push(&mut self, next: Latest) {
         let older = Older::new(self.latest.id, self.latest.is_live());
         match &mut self.older {
-            Some(versions) => versions.rest.push_back(older),
-            None => self.older = Some(Box::new(OlderVersions { first: older, rest: VecDeque::new() })),
+            OlderVersions::None => self.older = OlderVersions::One(older),
+            OlderVersions::One(first) => self.older = OlderVersions::of([*first, older].into()),
+            OlderVersions::Many(versions) => versions.push_back(older),
         }
         self.latest = next;
     }
 
-    /// Forgets an older version. Returns false if the version is not there. Compaction removes
-    /// versions in order, so the version is nearly always the first.
+    /// Forgets an older version. Returns false if the version is not there.
     fn forget(&mut self, id: RowId) -> bool {
-        let Some(older) = self.older.as_mut() else { return false };
-        if older.first.id() == id {
-            match older.rest.pop_front() {
-                Some(next) => older.first = next,
-                None => self.older = None,
+        match &mut self.older {
+            OlderVersions::One(version) if version.id() == id => self.older = OlderVersions::None,
+            OlderVersions::None | OlderVersions::One(_) => return false,
+            OlderVersions::Many(versions) => {
+                let Ok(place) = versions.binary_search_by_key(&id, Older::id) else { return false };
+                versions.remove(place);
+                if versions.len() == 1 {
+                    self.older = OlderVersions::One(versions[0]);
+                }
             }
-            return true;
         }
-        let place = older.rest.binary_search_by_key(&id, Older::id);
-        place.is_ok_and(|place| older.rest.remove(place).is_some())
+        true
     }
 }
 
@@ -172,7 +189,8 @@ fn update<E>(
 ) -> Result<Updated, E> {
     let Some(slot) = histories.slot_of(key) else {
         let next = make(None)?;
-        let new_key = histories.insert_new(Key::from(key), History { latest: next, older: None });
+        let new_key =
+            histories.insert_new(Key::from(key), History { latest: next, older: OlderVersions::None });
         return Ok(Updated { before: None, next, new_key: Some(new_key) });
     };
     let history = &mut histories[slot];
@@ -343,17 +361,18 @@ impl KeyIndex {
         range: &KeyRange,
         last: &mut Option<Key>,
         most: usize,
-        mut bury: impl FnMut(&[u8], Latest) -> Result<RowId, E>,
+        mut bury: impl FnMut(Key, Latest) -> Result<RowId, E>,
     ) -> Result<usize, E> {
         let (start, end) = range.bounds();
         let keys = self.order.end_first((last.as_deref().map_or(start, Bound::Excluded), end), most);
-        for SlottedKey { key, slot } in &keys {
-            let history = &mut self.histories[*slot];
+        let deleted = keys.len();
+        self.versions += deleted as u64;
+        *last = keys.last().map(|last| last.key.clone());
+        for SlottedKey { key, slot } in keys {
+            let history = &mut self.histories[slot];
             history.push(Latest { id: bury(key, history.latest)?, create_revision: 0, version: 0 });
         }
-        self.versions += keys.len() as u64;
-        *last = keys.last().map(|last| last.key.clone());
-        Ok(keys.len())
+        Ok(deleted)
     }
 
     /// Prepares for work on many keys. See [`Histories::prefetch`].
@@ -412,7 +431,7 @@ impl KeyIndex {
         let history = &mut self.histories[slot];
         if history.latest.id != id {
             self.versions -= u64::from(history.forget(id));
-        } else if !history.latest.is_live() && history.older.is_none() {
+        } else if !history.latest.is_live() && history.versions() == 1 {
             self.histories.remove(slot);
             self.order.remove(key);
             self.versions -= 1;
@@ -428,7 +447,6 @@ mod tests {
         RowId { revision, sub: 0 }
     }
 
-    /// This test failed when `rest` was collected from an exhausted iterator.
     #[test]
     fn a_history_with_one_older_version_grows_and_shrinks() {
         let latest = |revision| Latest { id: id(revision), create_revision: 1, version: revision };

@@ -141,7 +141,7 @@ fn find_replaced(state: &StoreState, row: &HistoryRow, oldest: Revision) -> Opti
     while id.revision == revision
         && let Some(earlier) = state.tail.get(id)
     {
-        id = earlier.previous?;
+        id = earlier.as_ref().previous?;
     }
     Some(Found::at(state, id))
 }

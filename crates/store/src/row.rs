@@ -8,6 +8,7 @@ use std::io;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::index::Key;
 use super::types::{Change, HistoryRow, KeyValue};
 use bellwether_base::types::Revision;
 
@@ -37,7 +38,7 @@ impl RowId {
     }
 }
 
-/// A row that owns its bytes. The tail keeps such rows.
+/// A row that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The row that this row replaces, or `None` if this row creates the key. Compaction can remove
@@ -90,6 +91,43 @@ impl Row {
 
     pub fn to_history(&self, id: RowId) -> HistoryRow {
         HistoryRow { change: self.to_change(id), replaced: self.previous }
+    }
+}
+
+/// A row in the tail. Other writes wait while a command deletes its keys, and most of that time goes into
+/// fresh memory for the tombstones. So a tombstone is small, and shares its key with the index.
+pub(super) enum TailRow {
+    Value(Box<Row>),
+    Tombstone { key: Key, previous: RowId },
+}
+
+impl TailRow {
+    pub fn as_ref(&self) -> RowRef<'_> {
+        match self {
+            Self::Value(row) => Row::as_ref(row),
+            Self::Tombstone { key, previous } => RowRef {
+                previous: Some(*previous),
+                key,
+                create_revision: 0,
+                version: 0,
+                lease: 0,
+                value: &[],
+            },
+        }
+    }
+
+    pub fn to_key_value(&self, id: RowId) -> KeyValue {
+        match self {
+            Self::Value(row) => row.to_key_value(id),
+            Self::Tombstone { .. } => self.as_ref().to_key_value(id),
+        }
+    }
+
+    pub fn to_history(&self, id: RowId) -> HistoryRow {
+        match self {
+            Self::Value(row) => row.to_history(id),
+            Self::Tombstone { .. } => self.as_ref().to_row().to_history(id),
+        }
     }
 }
 

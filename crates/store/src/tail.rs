@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::idempotency::AnswerChanges;
 use super::leases::LeaseChange;
-use super::row::{Row, RowId};
+use super::row::{RowId, RowRef, TailRow};
 use super::times::MomentChange;
 use super::types::AppliedState;
 use bellwether_base::types::{LogIndex, MemberId, Revision};
@@ -30,7 +30,7 @@ pub(super) struct TailEntry {
     pub revision: Revision,
     pub compacted: Revision,
     pub lease_clock_ms: u64,
-    pub rows: Vec<(RowId, Row)>,
+    pub rows: Vec<(RowId, TailRow)>,
     pub leases: Vec<LeaseChange>,
     pub answers: AnswerChanges,
     pub times: Vec<MomentChange>,
@@ -44,7 +44,7 @@ pub(super) struct Tail {
     entries: VecDeque<Arc<TailEntry>>,
     /// The rows of the entry that is being applied. Later commands of the same entry can read these
     /// rows, but they must not be flushed yet.
-    open: Vec<(RowId, Row)>,
+    open: Vec<(RowId, TailRow)>,
     open_bytes: u64,
     /// The mark of the entry that is being applied, if it has one.
     open_mark: Option<MemberId>,
@@ -77,8 +77,9 @@ impl Tail {
         self.open.reserve(rows);
     }
 
-    pub fn push(&mut self, id: RowId, row: Row) {
-        self.open_bytes += ROW_OVERHEAD_BYTES + (row.key.len() + row.value.len()) as u64;
+    pub fn push(&mut self, id: RowId, row: TailRow) {
+        let RowRef { key, value, .. } = row.as_ref();
+        self.open_bytes += ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
         self.open.push((id, row));
     }
 
@@ -104,7 +105,7 @@ impl Tail {
         self.entries.push_back(Arc::new(TailEntry { rows, mark, bytes, ..entry }));
     }
 
-    pub fn get(&self, id: RowId) -> Option<&Row> {
+    pub fn get(&self, id: RowId) -> Option<&TailRow> {
         // The first entry that reached the row's revision is the entry that made the row.
         let place = self.entries.partition_point(|entry| entry.revision < id.revision);
         let rows = self.entries.get(place).map_or(&self.open, |entry| &entry.rows);
@@ -165,7 +166,7 @@ impl Tail {
 
 impl TailEntry {
     /// The entry's rows with a revision above `after`.
-    pub fn rows_after(&self, after: Revision) -> &[(RowId, Row)] {
+    pub fn rows_after(&self, after: Revision) -> &[(RowId, TailRow)] {
         let start = self.rows.partition_point(|(id, _)| id.revision <= after);
         self.rows.get(start..).unwrap_or_default()
     }
