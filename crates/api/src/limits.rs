@@ -73,6 +73,10 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// Unread bytes that one HTTP/2 connection may have in transit: four whole values.
 pub const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The memory for unread HTTP/2 frames of one connection, of which `h2` counts up to 256 bytes each. It closes a
+/// connection that needs more. This much holds a stream's window of tiny messages, such as a burst of requests
+/// that create watches or renew leases.
+pub const H2_SMALL_FRAMES_BYTES: usize = 32 << 20;
 /// The windows of another member are larger by this factor. A stream carries at most one window in each round
 /// trip, which is then 14 MB/s at 300 ms.
 pub const H2_MEMBER_WINDOW_FACTOR: u32 = 4;

@@ -1,6 +1,10 @@
 //! Many watchers of one key under load. Each must receive every event, and their cost must be limited.
 
-use bellwether::proto::etcdserverpb::WatchCreateRequest;
+use bellwether::proto::etcdserverpb::watch_request::RequestUnion;
+use bellwether::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use bellwether_load::target::etcd::WATCH;
+use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::{Address, Driver};
 use futures::future::join_all;
 
 use crate::support::{Cluster, Etcd, PATIENT, Peak, Watch, alone, env_number, resident_bytes};
@@ -77,4 +81,24 @@ async fn many_watchers_of_one_key_are_all_told_all() {
     );
     assert!(each <= MAX_IDLE_BYTES, "a watch costs {each} bytes");
     assert!(growth <= MAX_LOAD_BYTES, "the load cost {growth} bytes");
+}
+
+/// Some clients send every message in its own HTTP/2 frame, and wait for no response in between.
+#[tokio::test]
+async fn a_burst_of_requests_on_one_stream_creates_all_its_watches() {
+    const BURST: usize = 30_000;
+    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let address = Address::parse(&cluster.url(0)).expect("an address");
+    let mut channel = Channel::open(&address, Driver::Runtime).await.expect("it listens");
+    let create = |number: usize| {
+        let create = WatchCreateRequest { key: number.to_string().into(), ..WatchCreateRequest::default() };
+        WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    };
+
+    let (mut requests, mut responses) = channel.stream(WATCH, &create(0)).await.expect("a stream");
+    (1..BURST).try_for_each(|number| requests.send(&create(number))).expect("sent");
+    for _ in 0..BURST {
+        let response: WatchResponse = responses.next().await.expect("still connected").expect("a response");
+        assert!(response.created && !response.canceled, "{response:?}");
+    }
 }

@@ -40,6 +40,7 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
     builder
         .initial_window_size(limits::H2_STREAM_WINDOW_BYTES * scale)
         .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_BYTES * scale)
+        .data_frame_budget(limits::H2_SMALL_FRAMES_BYTES)
         .max_frame_size(limits::H2_FRAME_BYTES)
         .max_concurrent_streams(limits.max_streams + limits::H2_REFUSED_STREAMS)
         .max_header_list_size(u32::try_from(limits.max_header_bytes).unwrap_or(u32::MAX))
