@@ -44,7 +44,7 @@
 //!
 //! Callers decide which entries are committed, who may read when, and when to flush or to compact.
 //! The store accepts every committed entry, whatever its size. So callers must propose no writes while
-//! [`StoreStats::tail_bytes`] is above a limit of theirs: the disk is then too slow.
+//! [`Store::tail_bytes`] is above a limit of theirs: the disk is then too slow.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod alarms;
@@ -224,9 +224,8 @@ impl Store {
             let reply = result.map_err(|error| shared.fail(error))?;
             state.end_entry(at);
             shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);
-            let tail_bytes = state.tail.bytes();
-            shared.tail_bytes.store(tail_bytes, Ordering::Relaxed);
-            (reply, tail_bytes)
+            shared.tail_bytes.store(state.tail.backlog_bytes(), Ordering::Relaxed);
+            (reply, state.tail.bytes())
         };
         shared.schedule();
         if tail_bytes > FLUSH_EARLY_BYTES && !shared.early.swap(true, Ordering::AcqRel) {
@@ -449,7 +448,7 @@ impl Store {
         }
     }
 
-    /// The size of the changes that are applied but not yet in the table.
+    /// The size of the changes that are applied but not yet in the table, without deletions.
     pub fn tail_bytes(&self) -> u64 {
         self.inner.shared.tail_bytes.load(Ordering::Relaxed)
     }

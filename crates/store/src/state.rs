@@ -203,7 +203,9 @@ pub(super) struct SharedStore {
     /// Wakes the timer that triggers the worker. `scheduled` is true once the timer was woken.
     pub wake: Notify,
     pub scheduled: AtomicBool,
-    /// The size of the tail. Writers check the size before each write, and need no lock for that.
+    /// Ends the timer's pause, because a flush has left entries behind.
+    pub behind: Notify,
+    /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
     /// True if an early flush was requested because the tail is long.
     pub early: AtomicBool,
@@ -230,6 +232,7 @@ impl SharedStore {
             failed: OnceLock::new(),
             log_durable_end: AtomicU64::new(0),
             wake: Notify::new(),
+            behind: Notify::new(),
             scheduled: AtomicBool::new(false),
             tail_bytes: AtomicU64::new(0),
             early: AtomicBool::new(false),

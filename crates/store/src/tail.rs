@@ -37,6 +37,8 @@ pub(super) struct TailEntry {
     /// Set if the nodes compare their states right after this entry: the leader that asked for it.
     pub mark: Option<MemberId>,
     pub bytes: u64,
+    /// The part of `bytes` that is tombstones.
+    pub tombstone_bytes: u64,
 }
 
 #[derive(Default)]
@@ -46,11 +48,13 @@ pub(super) struct Tail {
     /// rows, but they must not be flushed yet.
     open: Vec<(RowId, TailRow)>,
     open_bytes: u64,
+    open_tombstone_bytes: u64,
     /// The mark of the entry that is being applied, if it has one.
     open_mark: Option<MemberId>,
     /// The number and the size of the rows in `entries`.
     rows: u64,
     bytes: u64,
+    tombstone_bytes: u64,
 }
 
 impl Tail {
@@ -60,6 +64,12 @@ impl Tail {
 
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The size for which writes may have to wait. Tombstones do not count: there is at most one for each
+    /// value, and one large delete would hold up all writes until the table has it.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.bytes - self.tombstone_bytes
     }
 
     pub fn is_empty(&self) -> bool {
@@ -79,7 +89,11 @@ impl Tail {
 
     pub fn push(&mut self, id: RowId, row: TailRow) {
         let RowRef { key, value, .. } = row.as_ref();
-        self.open_bytes += ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
+        let bytes = ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
+        self.open_bytes += bytes;
+        if let TailRow::Tombstone { .. } = row {
+            self.open_tombstone_bytes += bytes;
+        }
         self.open.push((id, row));
     }
 
@@ -101,8 +115,10 @@ impl Tail {
         let bytes = std::mem::take(&mut self.open_bytes) + ENTRY_OVERHEAD_BYTES + lease_bytes + answer_bytes;
         self.rows += rows.len() as u64;
         self.bytes += bytes;
+        let tombstone_bytes = std::mem::take(&mut self.open_tombstone_bytes);
+        self.tombstone_bytes += tombstone_bytes;
         let mark = self.open_mark.take();
-        self.entries.push_back(Arc::new(TailEntry { rows, mark, bytes, ..entry }));
+        self.entries.push_back(Arc::new(TailEntry { rows, mark, bytes, tombstone_bytes, ..entry }));
     }
 
     pub fn get(&self, id: RowId) -> Option<&TailRow> {
@@ -160,6 +176,7 @@ impl Tail {
         let dropped = std::mem::replace(&mut self.entries, kept);
         self.rows -= dropped.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
         self.bytes -= dropped.iter().map(|entry| entry.bytes).sum::<u64>();
+        self.tombstone_bytes -= dropped.iter().map(|entry| entry.tombstone_bytes).sum::<u64>();
         dropped
     }
 }

@@ -76,7 +76,8 @@ pub(super) async fn trigger(shared: Arc<SharedStore>, worker: Worker<Job>) {
         let in_steps = sweeps
             || shared.checkpointing.load(Ordering::Acquire)
             || shared.rebuilding.load(Ordering::Acquire);
-        tokio::time::sleep(if in_steps { STEP_PAUSE } else { FLUSH_INTERVAL }).await;
+        let pause = if in_steps { STEP_PAUSE } else { FLUSH_INTERVAL };
+        let _ = tokio::time::timeout(pause, shared.behind.notified()).await;
         if !worker.send(Job::Flush(None)) {
             // Without a worker the store would accept entries and never flush them.
             shared.fail(worker_ended());
@@ -129,7 +130,16 @@ impl Flusher {
     /// Writes all entries that the log has on disk to the table. A mark ends a transaction. So on
     /// every replica there is a view of the table exactly at the mark.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        while self.flush_some()? {}
+        let durable = self.shared.log_durable();
+        while self.flush_some()? {
+            // Under a heavy load the tail never runs empty. The callers must get their answer anyway, because
+            // the log is purged only after it.
+            let state = self.shared.state.read();
+            if state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty() {
+                self.shared.behind.notify_one();
+                return Ok(());
+            }
+        }
         self.go_on_with_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_PART);
         self.go_on_with_rebuild()
     }
@@ -226,7 +236,7 @@ impl Flusher {
         let state = &mut *guard;
         let old_view = std::mem::replace(&mut state.view, view);
         let old_entries = state.tail.drop_first(flushed.len());
-        self.shared.tail_bytes.store(state.tail.bytes(), Ordering::Relaxed);
+        self.shared.tail_bytes.store(state.tail.backlog_bytes(), Ordering::Relaxed);
         drop(guard);
         drop((old_view, old_entries, flushed));
         self.schedule_rest();

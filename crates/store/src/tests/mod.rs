@@ -4,6 +4,7 @@ mod backups;
 mod checkpoints;
 mod compaction;
 mod crash;
+mod flushes;
 mod fuzz;
 mod idempotency;
 mod key_history;

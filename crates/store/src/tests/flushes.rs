@@ -1,0 +1,41 @@
+//! Flushes while the load goes on.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flush_returns_although_the_tail_never_runs_empty() {
+    const MOST_ENTRIES: u64 = 400;
+    let disk = FakeDisk::new();
+    let store = Store::open(Arc::new(disk.boot()), &Workers::Threads, 0, Arc::default()).expect("opens");
+    let mut bench = Bench { disk, store: store.clone(), next: 0 };
+    let put = Put { key: "large".into(), value: vec![7; 1 << 20].into(), ..Put::default() };
+    let mut top_up = || {
+        while bench.store.tail_bytes() < 3 * FLUSH_EARLY_BYTES && bench.next < MOST_ENTRIES {
+            bench.apply_one(Op::Put(put.clone()).into());
+            bench.store.log_is_durable_upto(bench.next - 1);
+        }
+        bench.next
+    };
+
+    let applied = top_up();
+    let mut flush = std::pin::pin!(store.flush());
+    while tokio::time::timeout(Duration::from_millis(1), &mut flush).await.is_err() {
+        assert!(top_up() < MOST_ENTRIES, "the flush waits for the end of the load");
+    }
+    assert!(store.durable().last.is_some_and(|last| last.index >= applied - 1));
+}
+
+#[tokio::test]
+async fn deletions_do_not_count_as_a_slow_disk() {
+    let mut bench = Bench::new();
+    let put = |number: u32| Op::Put(Put { key: format!("key-{number}").into(), ..Put::default() }).into();
+    bench.apply((0..1000).map(put).collect());
+    let with_values = bench.store.tail_bytes();
+    bench.flush_all().await;
+
+    bench.apply_one(
+        Op::Delete(Delete { key: "key-".into(), range_end: "key.".into(), prev_kv: false }).into(),
+    );
+    assert_eq!(bench.store.stats().tail_rows, 1000);
+    assert!(bench.store.tail_bytes() < with_values / 100);
+}
