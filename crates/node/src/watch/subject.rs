@@ -6,12 +6,11 @@
 
 use std::cmp::Ordering;
 use std::hash::BuildHasher;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
-use interavl::IntervalTree;
+use rb_interval_map::{Interval, IntervalMap};
 
 use bellwether_store::{Change, KeyRange};
 
@@ -73,8 +72,10 @@ enum Place<'a> {
 }
 
 impl Edge {
-    fn both(subject: &Arc<Subject>) -> Range<Self> {
-        Self { subject: subject.clone(), is_end: false }..Self { subject: subject.clone(), is_end: true }
+    /// The subject's range must have keys.
+    fn both(subject: &Arc<Subject>) -> Interval<Self> {
+        let edge = |is_end| Self { subject: subject.clone(), is_end };
+        Interval::new(edge(false), edge(true))
     }
 
     fn place(&self) -> Place<'_> {
@@ -115,7 +116,7 @@ type Entry = (Arc<Subject>, usize);
 pub struct Subjects {
     exact: HashTable<Entry>,
     hasher: DefaultHashBuilder,
-    ranges: IntervalTree<Edge, Vec<Entry>>,
+    ranges: IntervalMap<Edge, Vec<Entry>>,
     /// Number of subjects with `previous`.
     with_previous: usize,
 }
@@ -174,7 +175,11 @@ impl Subjects {
 
         let around = Edge::both(&Arc::new(Subject { range, puts: true, deletes: true, previous: false }));
         found.extend(
-            self.ranges.iter_overlaps(&around).flat_map(|(_, entries)| entries).map(|(_, group)| group),
+            self.ranges
+                .find_all_overlap(&around)
+                .into_iter()
+                .flat_map(|(_, entries)| entries)
+                .map(|(_, group)| group),
         );
     }
 }
