@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, Request};
+use crate::support::{Cluster, PATIENCE, PATIENT, Request};
 
 const ROUNDS: usize = 100;
 
@@ -42,6 +42,21 @@ async fn writes_that_travel_together_get_an_answer_each() {
         write.await.expect("no panic");
     }
     cluster.wait_equal_hashes().await;
+}
+
+/// Until its election timeout is over, a follower forwards to a leader that has ended.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_could_not_be_forwarded_is_not_told_to_forward() {
+    let cluster = Cluster::started(3, &[PATIENT, ("EARLY_ELECTION", "false")]).await;
+    let leader = cluster.wait_leader().await;
+    let follower = (leader + 1) % 3;
+    let plain = cluster.put(follower, "/key/a", "1").await.expect(503).json();
+    assert_eq!(plain["hint"], "send the request to leaderUrl, or add ?forward=true or ?redirect=true");
+
+    cluster.kill9(leader);
+    let refusal = cluster.send_until(follower, Request::put("/key/a?forward=true", "1"), 503).await.json();
+    assert_eq!((&refusal["code"], &refusal["outcome"]), (&json!("not-leader"), &json!("not_applied")));
+    assert_eq!(refusal["hint"], "the leader has just changed or does not answer; retry in about a second");
 }
 
 /// Limit of attempts. On a busy machine, an election may take longer than a read waits for a quorum, or

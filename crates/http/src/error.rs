@@ -243,6 +243,14 @@ impl ApiError {
         self.with_header(header::RETRY_AFTER, seconds.max(1).into())
     }
 
+    /// Says how to reach the leader, if one is known. That advice is wrong if this node has `tried` to reach it.
+    pub fn or_advise_forwarding(self, tried: bool) -> Self {
+        if tried || matches!(self.0.facts.leader_id.as_deref(), None | Some(NO_LEADER)) {
+            return self;
+        }
+        self.with_hint("send the request to leaderUrl, or add ?forward=true or ?redirect=true")
+    }
+
     /// Redirects the client to the leader if the leader is known and the client `asked` for that.
     pub fn or_redirect(mut self, asked: bool, uri: &Uri) -> Self {
         let target = self.0.facts.leader_url.as_ref().filter(|_| asked);
@@ -333,7 +341,7 @@ impl From<Error> for ApiError {
             Error::NotLeader { role, leader } => {
                 let mut api = unavailable("not-leader", "Not the leader").with_role(role);
                 let hint = match &leader {
-                    Some(_) => "send the request to leaderUrl, or add ?forward=true or ?redirect=true",
+                    Some(_) => "the leader has just changed or does not answer; retry in about a second",
                     None => "there is no leader now; retry in about a second, after the election",
                 };
                 if let Some(leader) = leader {

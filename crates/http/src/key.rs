@@ -130,7 +130,10 @@ pub async fn put(app: &App, session: &Session, parts: &mut Parts, body: impl Req
         }
         Some(ttl) => Box::pin(leases::put(&writer, put, ttl, condition, options)).await,
     };
-    let refused = |error| ApiError::from(error).or_redirect(redirect, &parts.uri).of_key(&key);
+    let refused = |error| {
+        let error = ApiError::from(error).or_advise_forwarding(options.forward);
+        error.or_redirect(redirect, &parts.uri).of_key(&key)
+    };
     let (written, lease) = written.map_err(refused)?;
     let headers = std::mem::take(&mut parts.headers);
     let mut response = put_reply(headers, &key, &sent, &lease, &written, options.ack);

@@ -161,7 +161,9 @@ pub fn write_options(session: &Session, params: &Params<'_>, must_be_applied: bo
 
 /// Converts a node's error. Redirects to the leader if the client asked for that.
 pub fn refused(error: Error, params: &Params<'_>, parts: &Parts) -> ApiError {
-    ApiError::from(error).or_redirect(params.redirect, &parts.uri)
+    // A read asks the leader by itself.
+    let tried = params.forward || parts.method.is_safe();
+    ApiError::from(error).or_advise_forwarding(tried).or_redirect(params.redirect, &parts.uri)
 }
 
 /// Whether `Accept` lists the media type. Wildcards do not count.
