@@ -47,6 +47,7 @@ mod status;
 mod stopped;
 mod target;
 mod template;
+mod top;
 mod txn;
 mod up;
 mod upgrade;
@@ -134,6 +135,8 @@ enum Command {
     Status(status::Status),
     /// Show how much space the keys take, by prefix
     Du(du::Du),
+    /// Show the busiest clients and key prefixes of the last ten seconds
+    Top(top::Top),
     /// List, add, promote, replace or remove the members of a running cluster
     Member(member::Member),
     /// Save, check or restore a backup
@@ -202,6 +205,7 @@ impl Cli {
             Command::Lease(lease) => lease.run(),
             Command::Status(status) => status.run(),
             Command::Du(du) => du.run(),
+            Command::Top(top) => top.run(),
             Command::Member(member) => member.run(),
             Command::Snapshot(snapshot) => snapshot.run(),
             Command::Recover(recover) => recover.run(),

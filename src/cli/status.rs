@@ -99,7 +99,7 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
 }
 
 /// The addresses of members that the answers name, but that did not answer themselves.
-fn not_asked(answers: &Answers) -> BTreeSet<String> {
+pub fn not_asked(answers: &Answers) -> BTreeSet<String> {
     let heard = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let named = heard().flat_map(|status| &status.members);
     let answered = |member: &&MemberStatus| {

@@ -5,6 +5,7 @@
 //! `docs/internals/testing.md` explains how to run and reproduce them.
 
 mod alarms;
+mod audit;
 mod backups;
 mod bench;
 mod bootstrap;
@@ -50,6 +51,7 @@ mod promises;
 mod put_back;
 mod quota;
 mod released;
+mod requests;
 mod restart;
 mod settings;
 mod state_check;

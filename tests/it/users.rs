@@ -20,19 +20,19 @@ use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, as_use
 
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
-async fn call(cluster: &Cluster, i: usize, name: &str, path: &str, body: Value) -> Reply {
+pub async fn call(cluster: &Cluster, i: usize, name: &str, path: &str, body: Value) -> Reply {
     let request = Request::post(format!("/v3/{path}"), body.to_string());
     let request = if name.is_empty() { request } else { as_user(request, name) };
     cluster.ask(i, request).await
 }
 
-fn base64(text: &str) -> String {
+pub fn base64(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
 /// Creates root and these users with their permissions for the keys from `key` up to `end`, without `end`,
 /// and turns authentication on.
-async fn ask_everybody(cluster: &Cluster, users: &[(&str, &str, &str, &str)]) {
+pub async fn ask_everybody(cluster: &Cluster, users: &[(&str, &str, &str, &str)]) {
     let change = async |path: &str, body: Value| call(cluster, 0, "", path, body).await.expect(200);
     change("auth/user/add", json!({"name": "root", "password": "root"})).await;
     change("auth/user/grant", json!({"user": "root", "role": "root"})).await;
@@ -47,7 +47,7 @@ async fn ask_everybody(cluster: &Cluster, users: &[(&str, &str, &str, &str)]) {
 }
 
 /// Returns a new token of a user.
-async fn log_in(cluster: &Cluster, name: &str) -> String {
+pub async fn log_in(cluster: &Cluster, name: &str) -> String {
     let login = json!({"name": name, "password": name});
     let login = call(cluster, 0, "", "auth/authenticate", login).await.expect(200).json();
     login["token"].as_str().expect("a token").to_owned()

@@ -32,18 +32,13 @@ fn after<'a>(scheme: &[u8], sent: &'a [u8]) -> Option<&'a [u8]> {
 #[derive(Clone, Copy)]
 pub struct Head<'a> {
     pub headers: &'a HeaderMap,
-    /// Contain the connection's [`Remote`] while authentication is on. The JSON gateway passes on only its
-    /// address.
-    pub extensions: &'a Extensions,
+    /// The client's connection. The JSON gateway passes on only its address.
+    pub remote: Option<&'a Arc<Remote>>,
 }
 
 impl<'a> Head<'a> {
     pub fn of<T>(request: &'a tonic::Request<T>) -> Self {
-        Self { headers: request.metadata().as_ref(), extensions: request.extensions() }
-    }
-
-    fn remote(self) -> Option<&'a Arc<Remote>> {
-        self.extensions.get()
+        Self { headers: request.metadata().as_ref(), remote: request.extensions().get() }
     }
 
     /// A token, or [`BASIC`] followed by an encoded name and password.
@@ -57,24 +52,30 @@ impl<'a> Head<'a> {
 pub struct KeptHead {
     pub headers: HeaderMap,
     pub extensions: Extensions,
+    pub remote: Option<Arc<Remote>>,
 }
 
 impl KeptHead {
     pub fn of<T>(request: &tonic::Request<T>) -> Self {
-        let Head { headers, extensions } = Head::of(request);
-        Self { headers: headers.clone(), extensions: extensions.clone() }
+        let Head { headers, remote } = Head::of(request);
+        Self { headers: headers.clone(), extensions: request.extensions().clone(), remote: remote.cloned() }
     }
 
     pub fn head(&self) -> Head<'_> {
-        Head { headers: &self.headers, extensions: &self.extensions }
+        Head { headers: &self.headers, remote: self.remote.as_ref() }
     }
 }
 
 /// The session of the user who sent the request, if the user may make requests that need this right. A
 /// request that needs no right is answered even if its login has expired, because clients log in by such a
-/// request.
-pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result<Session> {
-    let session = session.on(head.remote());
+/// request. The audit log names a denied request by its `method` and `path`.
+pub async fn identify(
+    session: &Session,
+    head: Head<'_>,
+    right: Right,
+    (method, path): (&str, &str),
+) -> Result<Session> {
+    let session = session.on(head.remote);
     if !session.auth_enabled() {
         return Ok(session);
     }
@@ -83,7 +84,7 @@ pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result
         // On the heap, because otherwise each request would carry the state of a login.
         None => match Box::pin(caller(&session, head)).await {
             Err(_) if right == Right::None => session,
-            caller => caller?,
+            caller => caller.inspect_err(|error| session.note_denial(method, path, error))?,
         },
     };
     // The session judges which keys a user may read or write.
@@ -91,7 +92,7 @@ pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result
         // This member may not have the newest users and permissions yet.
         let newest = ReadOptions::newest(false, session.config().request_timeout);
         Box::pin(session.readable(newest)).await?;
-        session.require_root()?;
+        session.require_root().inspect_err(|error| session.note_denial(method, path, error))?;
     }
     Ok(session)
 }
@@ -99,7 +100,7 @@ pub async fn identify(session: &Session, head: Head<'_>, right: Right) -> Result
 /// The session of the user whom the headers or the certificate name. Fails if they name no valid user.
 async fn caller(session: &Session, head: Head<'_>) -> Result<Session> {
     let Some(sent) = head.credentials() else {
-        let certified = head.remote().and_then(|remote| remote.user.as_ref());
+        let certified = head.remote.and_then(|remote| remote.user.as_ref());
         let caller = certified.map_or_else(|| session.clone(), |name| session.certified(name.clone()));
         return caller.require_login().map(|()| caller);
     };
@@ -121,7 +122,6 @@ mod tests {
 
     #[test]
     fn the_name_of_a_scheme_may_be_in_any_case() {
-        let extensions = Extensions::new();
         for (sent, credentials) in [
             ("Bearer abc", "abc"),
             ("bearer abc", "abc"),
@@ -130,7 +130,7 @@ mod tests {
             ("basic abc", "basic abc"),
         ] {
             let headers = HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static(sent))]);
-            let head = Head { headers: &headers, extensions: &extensions };
+            let head = Head { headers: &headers, remote: None };
             assert_eq!(head.credentials(), Some(credentials.as_bytes()), "{sent}");
         }
         assert_eq!(after(BASIC, b"basic abc"), Some(&b"abc"[..]));

@@ -5,6 +5,8 @@
 //! HTTP/2, "Length-Prefixed-Message"). If a body does not look like that, because it is compressed, too large
 //! or broken, the call goes to tonic's service, which knows all of gRPC and refuses what it must.
 
+use std::sync::Arc;
+
 use axum::BoxError;
 use axum::body::{Body, Bytes};
 use bytes::{BufMut, BytesMut};
@@ -23,6 +25,7 @@ use crate::calls;
 use bellwether_api::credentials::KeptHead;
 use bellwether_api::terms::Call;
 use bellwether_api::{ReplyBody, RequestBody};
+use bellwether_base::env::net::Remote;
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
 
 /// The size of a message's flag and length.
@@ -53,11 +56,18 @@ pub struct Direct {
     api: Api,
     /// The router with tonic's services.
     by_router: axum::Router,
+    remote: Option<Arc<Remote>>,
 }
 
 impl Direct {
     pub(super) fn new(api: Api, by_router: axum::Router) -> Self {
-        Self { api, by_router }
+        Self { api, by_router, remote: None }
+    }
+
+    /// The entry for a request on this connection. An extension of the request would cost allocations.
+    #[must_use]
+    pub fn on(&self, remote: &Arc<Remote>) -> Self {
+        Self { remote: Some(remote.clone()), ..self.clone() }
     }
 
     /// Whether [`Direct::dispatch`] serves this request.
@@ -74,7 +84,9 @@ impl Direct {
         let (Some(call), Some(message)) = (find(parts.uri.path()), plain_message(&read, most)) else {
             return self.by_router(parts, read, body).await;
         };
-        let (api, kept) = (&self.api, KeptHead { headers: parts.headers, extensions: parts.extensions });
+        let remote = self.remote.or_else(|| parts.extensions.get().cloned());
+        let (api, kept) =
+            (&self.api, KeptHead { headers: parts.headers, extensions: parts.extensions, remote });
         match call.label() {
             RANGE => range(api, call, kept, message).await,
             PUT => unary(api, call, kept, message, async |api, it| api.put(it).await).await,
@@ -84,7 +96,10 @@ impl Direct {
     }
 
     /// Passes the request on to the router: first the bytes that have been read, then the rest of the body.
-    async fn by_router<B: RequestBody>(self, parts: Parts, read: Bytes, rest: B) -> Response<ReplyBody> {
+    async fn by_router<B: RequestBody>(self, mut parts: Parts, read: Bytes, rest: B) -> Response<ReplyBody> {
+        if let Some(remote) = self.remote {
+            parts.extensions.insert(remote);
+        }
         let read = stream::once(std::future::ready(Ok(Frame::data(read))));
         let rest = BodyStream::new(rest).map(|frame| frame.map_err(Into::<BoxError>::into));
         let body = Body::new(StreamBody::new(read.chain(rest)));

@@ -183,7 +183,7 @@ impl Api {
     ) -> Answer<T> {
         let call = calls::call_of(request.extensions());
         let (metadata, extensions, message) = request.into_parts();
-        let head = Head { headers: metadata.as_ref(), extensions: &extensions };
+        let head = Head { headers: metadata.as_ref(), remote: extensions.get() };
         self.handle_call(call, head, message, work).await.map(Response::new)
     }
 
@@ -247,7 +247,8 @@ impl Api {
 
     /// These services for the user who sent the request.
     async fn identified(&self, call: &Call, head: Head<'_>) -> Result<Api> {
-        let session = credentials::identify(&self.session, head, call.terms.right).await?;
+        let session =
+            credentials::identify(&self.session, head, call.terms.right, ("gRPC", call.name)).await?;
         let api = Self { session, common: self.common.clone() };
         let is_of_our_tools =
             self.common.over_json && FOR_OUR_TOOLS.iter().any(|known| call.label().starts_with(known));

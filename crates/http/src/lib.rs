@@ -50,6 +50,7 @@ mod snapshot;
 mod sse;
 mod state_hash;
 mod status;
+mod top;
 mod txn;
 mod usage;
 mod value;
@@ -69,6 +70,7 @@ use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_api::terms::Limit;
 use bellwether_api::{RequestBody, cors};
+use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
 use bellwether_base::metrics::RequestLabels;
 use bellwether_node::Session;
@@ -102,7 +104,10 @@ struct App {
 
 /// The API over plain HTTP. All clones share its state.
 #[derive(Clone)]
-pub struct Api(Arc<App>);
+pub struct Api {
+    app: Arc<App>,
+    remote: Option<Arc<Remote>>,
+}
 
 impl Api {
     /// `registry` has the metrics that `/metrics` shows besides our own.
@@ -117,7 +122,14 @@ impl Api {
         let memory = &session.config().memory;
         let (bodies, replies) = (Budget::new(memory.body_bytes), Budget::new(memory.reply_bytes));
         let hashes = LongReadQueue::default();
-        Self(Arc::new(App { session, admission, long_calls, bodies, replies, long_reads, hashes, scrape }))
+        let app = App { session, admission, long_calls, bodies, replies, long_reads, hashes, scrape };
+        Self { app: Arc::new(app), remote: None }
+    }
+
+    /// The API for a request on this connection. An extension of the request would cost allocations.
+    #[must_use]
+    pub fn on(&self, remote: &Arc<Remote>) -> Self {
+        Self { app: self.app.clone(), remote: Some(remote.clone()) }
     }
 
     /// This API alone, as the fallback of a router.
@@ -139,18 +151,22 @@ impl Api {
     }
 
     pub async fn dispatch<B: RequestBody>(self, request: Request<B>) -> Response<Body> {
-        dispatch(&self.0, request).await
+        dispatch(&self.app, self.remote.as_ref(), request).await
     }
 }
 
-async fn dispatch<B: RequestBody>(app: &App, request: Request<B>) -> Response<Body> {
+async fn dispatch<B: RequestBody>(
+    app: &App,
+    remote: Option<&Arc<Remote>>,
+    request: Request<B>,
+) -> Response<Body> {
     let began = Instant::now();
     let method = request.method().clone();
     let found = routes::find_http(&method, request.uri().path());
     let surface = if let Found::Surface(surface) = found { Some(surface) } else { None };
     let event_source = sse::EventSource::of(&request);
     let answer = match found {
-        Found::Surface(surface) => admit_and_handle(app, surface, request).await,
+        Found::Surface(surface) => admit_and_handle(app, surface, remote, request).await,
         Found::Preflight => Ok(cors::preflight()),
         Found::OtherMethod => Err(ApiError::method_not_allowed(&routes::methods_of(request.uri().path()))),
         Found::Nothing => Err(ApiError::not_found()),
@@ -222,6 +238,7 @@ fn refuse(session: &Session, surface: Option<&HttpSurface>, error: ApiError) -> 
 async fn admit_and_handle<B: RequestBody>(
     app: &App,
     surface: &HttpSurface,
+    remote: Option<&Arc<Remote>>,
     request: Request<B>,
 ) -> ApiResult {
     let _permit = match surface.terms.limit {
@@ -230,7 +247,8 @@ async fn admit_and_handle<B: RequestBody>(
     };
     let (parts, body) = request.into_parts();
     idempotency::check(surface, &parts.headers)?;
-    let head = Head { headers: &parts.headers, extensions: &parts.extensions };
-    let session = &credentials::identify(&app.session, head, surface.terms.right).await?;
+    let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
+    let route = (parts.method.as_str(), parts.uri.path());
+    let session = &credentials::identify(&app.session, head, surface.terms.right, route).await?;
     routes::handle(surface.route, app, session, parts, body).await
 }

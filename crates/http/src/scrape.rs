@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
@@ -66,6 +67,9 @@ impl Collector for Figures {
         let name = "bellwether_log_disk_bytes";
         let gauge = encoder.encode_descriptor(name, "Bytes of the log on disk", None, MetricType::Gauge)?;
         as_gauge(self.0.log_disk_bytes()).encode(gauge)?;
+        let (name, help) = ("bellwether_audit_records_lost", "Audit records that could not be written");
+        let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        ConstCounter::new(self.0.lost_audit_records()).encode(counter)?;
         let Some(free) = self.0.free_disk_bytes() else { return Ok(()) };
         let name = "bellwether_disk_free_bytes";
         let gauge = encoder.encode_descriptor(name, "Free bytes on the disk", None, MetricType::Gauge)?;

@@ -93,6 +93,10 @@ pub struct Config {
     pub early_election: bool,
     /// `REQUEST_TIMEOUT_MS`: the time that a request may wait, unless it chooses another one.
     pub request_timeout: Duration,
+    /// `SLOW_REQUEST_MS`: requests that take this long are logged. Zero means none.
+    pub slow_request: Duration,
+    /// `AUDIT_LOG_FILE`. `None`: there is no audit log.
+    pub audit_log_file: Option<PathBuf>,
     /// `SERVING_THREADS`: the threads that serve clients, in addition to the thread for consensus. With 0,
     /// one thread does everything. `None` lets the machine's processors decide.
     pub serving_threads: Option<usize>,

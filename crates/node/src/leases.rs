@@ -25,15 +25,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::health::Health;
 use crate::lease_clock::LeaseClock;
+use crate::requests::{Finished, Kind, Outcome, Request, Requests, Subject};
 use crate::writes::Writes;
+use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
 use bellwether_raft::Consensus;
-use bellwether_store::Store;
+use bellwether_store::{Reply, Store};
 
 /// How often a leader looks at its clock and for leases that are over. A lease ends late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no
@@ -86,6 +88,7 @@ pub struct Leases {
     pub writes: Arc<Writes>,
     pub health: Arc<Health>,
     pub consensus: Consensus,
+    pub requests: Arc<Requests>,
 }
 
 impl Leases {
@@ -112,9 +115,29 @@ impl Leases {
         let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = duty.command() else { return false };
+        let (began, timeout) = (Instant::now(), self.consensus.timing().allow(WRITE_TIMEOUT, 2));
+        let written = self.writes.submit_as_leader(op.clone(), timeout).await;
+        if let Op::LeaseExpire(expire) = op {
+            self.note_expiry(expire, began, &written);
+        }
         // If the write fails, the next look finds the same work.
-        self.writes.submit_as_leader(op, self.consensus.timing().allow(WRITE_TIMEOUT, 2)).await.is_ok()
-            && full
+        written.is_ok() && full
+    }
+
+    /// An expiry deletes keys without a client, so the audit log must explain it, too.
+    fn note_expiry(&self, mut expire: LeaseExpire, began: Instant, written: &Result<Option<Reply>>) {
+        let outcome = match written {
+            Ok(reply) => {
+                // A renewal may have come first.
+                expire.ids.retain(|id| self.store.lease(*id).is_none());
+                reply.as_ref().map_or(Outcome::Done, Outcome::Applied)
+            }
+            Err(error) => Outcome::Failed(error),
+        };
+        let mut request = Request { began, ..Request::begin("lease-expire", Kind::Write, None) };
+        self.requests.describe(&mut request, || Subject::Command(Op::LeaseExpire(expire)));
+        let ended = Instant::now();
+        self.requests.note(&Finished { address: None, user: None, request: &request, outcome, ended });
     }
 }
 

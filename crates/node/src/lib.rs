@@ -13,6 +13,7 @@
 //! - `health`: the reasons for which this node refuses requests;
 //! - `leader_transfer`: the change to another leader, before a stop or on request;
 //! - `maintenance`: disk space, compaction, and comparing states;
+//! - `requests`: the busiest clients, the slow-request log and the audit log;
 //! - `event_log`: the lines that tell people what the node does.
 //!
 //! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and returns only
@@ -34,6 +35,7 @@ mod membership;
 mod peers;
 mod planted;
 mod reads;
+mod requests;
 mod retry;
 pub mod session;
 #[cfg(feature = "testing")]
@@ -78,6 +80,7 @@ pub use self::membership::restore::found_with;
 pub use self::membership::survivors::Survivor;
 pub use self::membership::takeover;
 pub use self::peers::still_opening;
+pub use self::requests::SLOW_LOG_TARGET;
 pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 pub use self::writes::formats::LogFormats;
@@ -103,6 +106,7 @@ struct Shared {
     leaderless: Arc<Leaderless>,
     logins: Arc<session::Logins>,
     backups: session::Backups,
+    requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,
     /// Empty until this node is a member of a cluster.
     running: Arc<OnceLock<Arc<Running>>>,

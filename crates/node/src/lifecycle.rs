@@ -35,6 +35,7 @@ use super::membership::runs::Runs;
 use super::membership::takeover;
 use super::peers::{Running, watch_refusals};
 use super::reads::{ClusterReads, Reads};
+use super::requests::Requests;
 use super::session::{Backups, Logins};
 use super::watch::Ended;
 use super::writes::batch::Clocks;
@@ -156,6 +157,7 @@ impl Node {
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
             backups: Backups::default(),
+            requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,
             jumping_clock,
             bootstrap: Bootstrap { local: local.clone(), log: log.clone(), health: health.clone() },
@@ -180,6 +182,8 @@ impl Node {
     pub fn run(&self) -> BoxFuture<'_, Exit> {
         Box::pin(async {
             let mut tasks = Tasks::default();
+            tasks.spawn(self.shared.requests.clone().keep_reporting());
+            tasks.spawn(self.shared.requests.clone().keep_writing());
             let exit = match self.join_cluster(&mut tasks).await {
                 Ok(running) => self.watch(&running.consensus).await,
                 Err(exit) => exit,
@@ -222,6 +226,11 @@ impl Node {
     /// Stops consensus after [`Node::drain`]; what is applied goes to disk, and what makes the
     /// next start short.
     pub async fn stop(&self) {
+        self.stop_consensus().await;
+        self.shared.requests.close().await;
+    }
+
+    async fn stop_consensus(&self) {
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.shutdown().await;
         if let Err(error) = self.shared.store.checkpoint().await {
@@ -294,6 +303,7 @@ impl Node {
             writes: writes.clone(),
             health: health.clone(),
             consensus: consensus.clone(),
+            requests: self.shared.requests.clone(),
         };
         tasks.spawn(leases.look_after());
 

@@ -59,7 +59,7 @@ enum Destination {
 }
 
 impl Everything {
-    fn classify<B>(&self, request: &mut Request<B>, remote: &Arc<Remote>) -> Destination {
+    fn classify<B>(&self, request: &Request<B>, remote: &Arc<Remote>) -> Destination {
         if remote.audience == Audience::Members && !is_on_peer_port(request.uri().path()) {
             return Destination::Refused(bellwether_http::only_members());
         }
@@ -67,13 +67,12 @@ impl Everything {
             return Destination::Refused(while_opening(request));
         };
 
-        clients.note_remote(request, remote);
         if let Some(refusal) = clients.refuse_page(request) {
             Destination::Refused(refusal)
         } else if bellwether_http::Api::is_for_a_key(request) {
-            Destination::Key(clients.keys.clone())
+            Destination::Key(clients.keys.on(remote))
         } else if bellwether_etcd::Direct::takes(request) {
-            Destination::Kv(clients.kv.clone())
+            Destination::Kv(clients.kv.on(remote))
         } else {
             Destination::Router(clients.router.clone(), remote.clone())
         }
@@ -83,10 +82,10 @@ impl Everything {
 impl Application for Everything {
     fn handle<B: RequestBody>(
         &self,
-        mut request: Request<B>,
+        request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        let destination = self.classify(&mut request, remote);
+        let destination = self.classify(&request, remote);
         async move {
             match destination {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),

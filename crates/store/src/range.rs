@@ -46,6 +46,8 @@ pub struct RangeRead {
     gives_way: bool,
     /// How many snapshots had been installed.
     installs: u64,
+    /// See [`RangeRead::holding`].
+    _guard: Option<Box<dyn Send + Sync>>,
 }
 
 impl SharedStore {
@@ -74,15 +76,24 @@ impl SharedStore {
             pin,
             gives_way: false,
             installs: self.installs.load(Ordering::Acquire),
+            _guard: None,
         }
     }
 }
 
 impl RangeRead {
+    /// Keeps `guard` until this read is dropped, so that its owner learns when the read has ended.
+    #[must_use]
+    pub fn holding(mut self, guard: Box<dyn Send + Sync>) -> Self {
+        self._guard = Some(guard);
+        self
+    }
+
     /// A second read that continues from the same place. `None` if the rows are sorted, because
     /// they are in memory anyway.
     pub fn fork(&self) -> Option<Self> {
         Some(Self {
+            _guard: None,
             shared: self.shared.clone(),
             scan: self.scan.fork()?,
             revision: self.revision,

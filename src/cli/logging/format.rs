@@ -18,8 +18,8 @@ use tracing_subscriber::registry::LookupSpan;
 use super::line::{LogLine, harmless, harmless_json};
 use super::repeats::Repeats;
 use super::targets;
-use bellwether_node::WRITES_LOG_TARGET;
 use bellwether_node::config::{LogFormat, LogSettings};
+use bellwether_node::{SLOW_LOG_TARGET, WRITES_LOG_TARGET};
 
 /// Fields that appear only in JSON lines.
 const CONTEXT: [&str; 2] = ["term", "revision"];
@@ -101,7 +101,8 @@ where
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let (level, target) = (*event.metadata().level(), targets::of(event.metadata().target()));
         let mut line = LogLine::of(event);
-        if level <= Level::WARN {
+        // The slow-request log has its own limit, and its count would be wrong if a line were left out here.
+        if level <= Level::WARN && target != SLOW_LOG_TARGET {
             // Without any output, nothing is written.
             let Some(more) = self.repeats.admit(&line.text(), Instant::now()) else { return Ok(()) };
             line.message += &more;

@@ -14,6 +14,7 @@ pub mod fake_disk;
 pub mod from_files;
 pub mod jumping_clock;
 pub mod jwt;
+pub mod lines;
 pub mod net;
 pub mod open_files;
 pub mod overlay;

@@ -22,7 +22,7 @@ use crate::openapi::txn_body;
 use crate::rows::Row;
 use crate::{
     App, changes, checks, compact, elections, events, health, history, increment, key, keys, lab, leader,
-    leases, locks, members, openapi, page, snapshot, state_hash, status, txn, usage, watch,
+    leases, locks, members, openapi, page, snapshot, state_hash, status, top, txn, usage, watch,
 };
 use bellwether_api::RequestBody;
 use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
@@ -252,6 +252,11 @@ routes! { |app, session, parts, body|
         root("a hash of all data of the node"),
         json::<state_hash::HashReply>(),
         Box::pin(state_hash::get(session, &app.hashes)).await;
+
+    Top: GET "/v1/top" [],
+        terms(Right::Root, Life::Bounded, Limit::None, "the busiest clients and key prefixes of this node"),
+        json::<top::TopReply>(),
+        top::get(session, &parts);
 
     Live: GET "/livez" [VERBOSE, EXCLUDE],
         open("liveness: whether the process works"),

@@ -116,6 +116,15 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_REQUEST_TIMEOUT_MS", value_name = "MS", default_value_t = 5000)]
     pub request_timeout_ms: u64,
 
+    /// Log a warning for requests that take at least this long, with their client and key; 0 turns this off
+    #[arg(long, env = "BELLWETHER_SLOW_REQUEST_MS", value_name = "MS", default_value_t = 300)]
+    pub slow_request_ms: u64,
+
+    /// Append a JSON line to this file for each change, login and denied request that this node receives.
+    /// Without this setting, there is no audit log
+    #[arg(long, env = "BELLWETHER_AUDIT_LOG_FILE", value_name = "FILE")]
+    pub audit_log_file: Option<PathBuf>,
+
     /// The number of threads that serve clients, in addition to the thread for consensus. With 0, one
     /// thread does everything [default: one per remaining processor, at least 1]
     #[arg(long, alias = "worker-threads", env = "BELLWETHER_SERVING_THREADS", value_name = "N")]
@@ -238,7 +247,7 @@ pub struct LogSettings {
     pub log_format: LogFormat,
 
     /// The log level: error, warn, info, debug or trace, or a filter such as info,bellwether::writes=debug,
-    /// which also logs each write with its key and value
+    /// which shows the keys and values of a few writes a second, and only counts the others
     #[arg(long, env = "BELLWETHER_LOG_LEVEL", value_name = "FILTER", default_value = "info")]
     pub log_level: String,
 

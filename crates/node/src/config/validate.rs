@@ -171,6 +171,7 @@ impl Settings {
         check.range("HEARTBEAT_MS", self.heartbeat_ms, 1..=MAX_MS);
         check.range("ELECTION_TIMEOUT_MS", self.election_timeout_ms, 1..=MAX_MS);
         check.range("REQUEST_TIMEOUT_MS", self.request_timeout_ms, 1..=MAX_MS);
+        check.range("SLOW_REQUEST_MS", self.slow_request_ms, 0..=MAX_MS);
         check.range("AUTH_TOKEN_TTL", self.auth_token_ttl, AUTH_TOKEN_TTL_S);
         let progress = self.watch_progress_notify_interval_ms;
         check.range("WATCH_PROGRESS_NOTIFY_INTERVAL_MS", progress, MIN_WATCH_PROGRESS_MS..=MAX_MS);
@@ -233,6 +234,8 @@ impl Settings {
             election_timeout_is_fixed: self.election_timeout_ms != super::settings::ELECTION_TIMEOUT_MS,
             early_election: self.early_election,
             request_timeout: Duration::from_millis(self.request_timeout_ms),
+            slow_request: Duration::from_millis(self.slow_request_ms),
+            audit_log_file: self.audit_log_file.clone().filter(|file| !file.as_os_str().is_empty()),
             serving_threads: self.serving_threads,
             log_segment_bytes: self.log_segment_bytes,
             log_keep_entries: self.log_keep_entries,

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::oneshot;
 
+use crate::requests::Kind;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
@@ -88,6 +89,11 @@ impl Session {
     /// Starts or resumes a backup of the whole store in etcd's format. If there is a leader, the
     /// backup has every write that was acknowledged before this call.
     pub async fn backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
+        let mut tracked = self.track_long("backup", Kind::Access);
+        tracked.finish_with(self.begin_backup(rest).await)
+    }
+
+    async fn begin_backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
         let node = self.authorize(Access::Root)?;
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, Rest { tag, from }) = match known {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::requests::{Kind, Outcome};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::Revision;
@@ -12,6 +13,7 @@ use super::ops::{
     KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeQuery, RangeRead,
     ReadError, Txn, TxnDone,
 };
+use super::requests::start_of;
 use super::{ReadOptions, Session, WriteOptions, Written};
 
 /// The part of a key's history that is read in one step: some tens of microseconds.
@@ -51,23 +53,34 @@ impl Session {
         condition: Option<Condition>,
         options: WriteOptions,
     ) -> Result<Written<T>> {
+        let kind = if matches!(op, Op::LeaseRenew(_)) { Kind::Renewal } else { Kind::Write };
+        let mut tracked = self.track_command(&op, kind);
         let precondition = condition.map(|is| log::Precondition { is: Some(is) });
         let command = log::Command { precondition, caller: self.caller().to_log(), ..op.into() };
         let command = self.with_idempotency_key(command);
 
         // This check of the permissions only refuses early. Apply makes the one that counts.
-        let writes = self.admit(&command, options.timeout).await?;
-        let Written { reply, replayed, at, leader, acked } = writes.submit(command, options).await?;
-
-        let reply = match reply {
-            None => None,
-            Some(Reply::Refused { why }) => return Err(Error::Refused(why)),
-            Some(Reply::PreconditionFailed { current, .. }) => {
-                return Err(Error::ConditionFailed { current });
-            }
-            Some(reply) => Some(T::try_from(reply)?),
+        let submitted = match self.admit(&command, options.timeout).await {
+            Ok(writes) => writes.submit(command, options).await,
+            Err(error) => Err(error),
         };
-        Ok(Written { reply, replayed, at, leader, acked })
+        let written = submitted.and_then(|(written, sent)| {
+            tracked.request.waited = sent;
+            match written.reply {
+                Some(Reply::Refused { why }) => Err(Error::Refused(why)),
+                Some(Reply::PreconditionFailed { current, .. }) => Err(Error::ConditionFailed { current }),
+                _ => Ok(written),
+            }
+        });
+
+        tracked.finish(match &written {
+            Ok(Written { reply: None, .. }) => Outcome::Accepted,
+            Ok(Written { reply: Some(reply), replayed: true, .. }) => Outcome::Replayed(reply),
+            Ok(Written { reply: Some(reply), .. }) => Outcome::Applied(reply),
+            Err(error) => Outcome::Failed(error),
+        });
+        let Written { reply, replayed, at, leader, acked } = written?;
+        Ok(Written { reply: reply.map(T::try_from).transpose()?, replayed, at, leader, acked })
     }
 
     /// `condition` is allowed only for a single key.
@@ -97,19 +110,25 @@ impl Session {
     /// Answers a transaction that only reads from this node's store. All its reads see the same
     /// state.
     pub async fn read_txn(&self, txn: Txn, pace: &impl Pace, options: ReadOptions) -> Result<TxnDone> {
-        self.readable(options).await?;
         let txn: log::Txn = txn.into();
-        let caller = self.caller().to_log();
-        let command = log::Command { caller, ..Op::Txn(txn.clone()).into() };
+        let op = Op::Txn(txn.clone());
+        let mut tracked = self.track_command(&op, Kind::Read);
+        let command = log::Command { caller: self.caller().to_log(), ..op.into() };
         let store = self.store();
-        store.authorize(&command)?;
-        let read = store.read_txn(&txn, pace).await;
-        // Users or permissions may have changed during the read.
-        store.authorize(&command)?;
-        match read.map_err(|error| failed(error, None))? {
-            Reply::Refused { why } => Err(Error::Refused(why)),
-            reply => reply.try_into(),
+
+        let done = async {
+            tracked.readable(options).await?;
+            store.authorize(&command)?;
+            let read = store.read_txn(&txn, pace).await;
+            // Users or permissions may have changed during the read.
+            store.authorize(&command)?;
+            match read.map_err(|error| failed(error, None))? {
+                Reply::Refused { why } => Err(Error::Refused(why)),
+                reply => reply.try_into(),
+            }
         }
+        .await;
+        tracked.finish_with(done)
     }
 
     /// Reads one key at a revision. `None`: the newest revision.
@@ -119,30 +138,53 @@ impl Session {
         at: Option<Revision>,
         options: ReadOptions,
     ) -> Result<Option<KeyValue>> {
-        self.readable(options).await?;
-        self.metrics().counts.ranges.inc();
-        self.look(Access::ReadKey(key), at, |store| store.get(key, at))
+        let mut tracked = self.track("get", Kind::Read, Some(key));
+        let found = tracked.readable(options).await.and_then(|()| {
+            self.metrics().counts.ranges.inc();
+            self.look(Access::ReadKey(key), at, |store| store.get(key, at))
+        });
+        tracked.finish_with(found)
     }
 
     /// Starts a read of a range at one revision. The rows are then read in steps.
     pub async fn range(&self, query: RangeQuery, options: ReadOptions) -> Result<RangeRead> {
-        self.readable(options).await?;
-        self.metrics().counts.ranges.inc();
         let (at, range) = (query.at, query.range.clone());
-        self.look(Access::Read(&range), at, |store| store.begin_range(query))
+        let is_one = matches!(range, KeyRange::One(_));
+        let mut tracked =
+            self.track(if is_one { "get" } else { "range" }, Kind::Read, Some(start_of(&range)));
+        let read = tracked.readable(options).await.and_then(|()| {
+            self.metrics().counts.ranges.inc();
+            self.look(Access::Read(&range), at, |store| store.begin_range(query))
+        });
+        match read {
+            // Most of the time of a long range is still to come.
+            Ok(read) if !is_one => Ok(read.holding(Box::new(tracked.until_dropped()))),
+            read => tracked.finish_with(read),
+        }
     }
 
     /// Starts a read of all changes of these keys after a revision. The changes are then read page
     /// by page.
     pub async fn changes(&self, range: KeyRange, after: Revision, options: ReadOptions) -> Result<Changes> {
-        self.readable(options).await?;
-        let reader = self.look(Access::Read(&range), Some(after), |store| store.follow_after(after))?;
-        Ok(Changes { reader, range })
+        let mut tracked = self.track("changes", Kind::Read, Some(start_of(&range)));
+        let reader = tracked
+            .readable(options)
+            .await
+            .and_then(|()| self.look(Access::Read(&range), Some(after), |store| store.follow_after(after)));
+        Ok(Changes { reader: tracked.finish_with(reader)?, range })
     }
 
     /// Reads the versions of one key, newest first.
     pub async fn history(&self, key: &[u8], query: HistoryQuery, options: ReadOptions) -> Result<KeyHistory> {
-        self.readable(options).await?;
+        let mut tracked = self.track("history", Kind::Read, Some(key));
+        let history = match tracked.readable(options).await {
+            Ok(()) => self.read_history(key, query).await,
+            Err(error) => Err(error),
+        };
+        tracked.finish_with(history)
+    }
+
+    async fn read_history(&self, key: &[u8], query: HistoryQuery) -> Result<KeyHistory> {
         self.metrics().counts.ranges.inc();
         let HistoryQuery { mut before, limit } = query;
         let (limit, mut bytes) = (limit.max(1), 0);

@@ -134,7 +134,7 @@ impl Session {
         if self.authorize(Access::Read(&KeyRange::default())).is_ok() {
             return Ok(());
         }
-        keys.iter().try_for_each(|key| self.authorize(Access::ReadKey(key)).map(drop))
+        keys.iter().try_for_each(|key| self.authorize_for("lease-get", Access::ReadKey(key)).map(drop))
     }
 
     /// Returns the ids of all leases, in the order in which they end, and the revision.

@@ -169,7 +169,8 @@ impl Session {
     pub async fn login(&self, name: &str, password: &str, timeout: Duration) -> Result<String> {
         let logins = &self.node().logins;
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let Login { name, revision, .. } = logins.by_password(name, password, self.address()).await?;
+        let check = logins.by_password(name, password, self.address());
+        let Login { name, revision, .. } = self.track_login(name, check).await?;
         logins.tokens.make(&name, revision, &logins.store.users(), logins.clock.now_ms())
     }
 
@@ -221,7 +222,9 @@ impl Session {
             Some(login) => login,
             None => {
                 let login = Arc::new(match credentials {
-                    Credentials::Password { name, password } => self.login_of(name, password).await?,
+                    Credentials::Password { name, password } => {
+                        self.track_login(name, self.login_of(name, password)).await?
+                    }
                     Credentials::Token(token) => logins.by_token(token, &users)?,
                 });
                 logins.known.insert(digest, login.clone());

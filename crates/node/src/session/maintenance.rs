@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::health::Alarm;
 use crate::membership::changes::MembersChanged;
 use crate::peers::Running;
+use crate::requests::Kind;
 use crate::writes::formats::LogFormats;
 use bellwether_base::env::threads;
 use bellwether_base::error::{Error, Result};
@@ -125,8 +126,10 @@ impl Session {
     /// Hands the leadership to another voter and returns the new leader. `None`: to the first voter
     /// that answers. Works only on the leader.
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
-        self.authorize(Access::Root)?;
-        let moved = self.require_running()?.leader_transfer.move_leader(to, timeout).await;
+        self.authorize_for("leader-move", Access::Root)?;
+        let mut tracked = self.track_long("leader-move", Kind::Write);
+        let moved = async { self.require_running()?.leader_transfer.move_leader(to, timeout).await }.await;
+        let moved = tracked.finish_with(moved);
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
         self.note(format_args!("leadership to {to}"), &moved);
         moved
@@ -134,11 +137,14 @@ impl Session {
 
     /// Adds, removes, promotes or moves a member. Any node can do this through the leader.
     pub async fn change_members(&self, change: MemberChange, timeout: Duration) -> Result<MembersChanged> {
-        self.authorize(Access::Root)?;
+        let mut tracked = self.track_members(&change);
+        if let Err(denied) = self.require_root() {
+            return tracked.finish_with(Err(denied));
+        }
         let what = format!("members: {change:?}");
         let changed = async { self.require_running()?.members.change(change, timeout).await }.await;
         self.note(what, &changed);
-        changed
+        tracked.finish_with(changed)
     }
 
     /// Returns the alarm that keeps this node from serving clients: its state differs from the

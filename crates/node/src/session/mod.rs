@@ -9,6 +9,7 @@
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
 //! - [`idempotency`]: writes that can be repeated safely;
 //! - [`observe`]: data for the web page;
+//! - `requests`: the description of each request, for `top`, the slow-request log and the audit log;
 //! - `login`, `tokens`, `login_throttle`: authentication.
 //!
 //! None of these files has the node itself. Only the [`auth`] has it, and gives access after it has
@@ -30,6 +31,7 @@ mod login_throttle;
 mod maintenance;
 pub mod observe;
 pub mod ops;
+mod requests;
 mod status;
 mod tokens;
 mod users;
@@ -55,6 +57,7 @@ pub use self::watches::{WatchEvent, Watches};
 #[doc(hidden)]
 pub use self::watches::WatchEvent as Told;
 pub use crate::reads::ReadOptions;
+pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load};
 pub use crate::writes::{WriteOptions, Written};
 
 impl Session {

@@ -38,7 +38,7 @@ impl Session {
     pub async fn roles_of(&self, name: &str, options: ReadOptions) -> Result<Vec<String>> {
         self.readable(options).await?;
         if self.user_name() != Some(name) {
-            self.authorize(Access::Root)?;
+            self.authorize_for("user-get", Access::Root)?;
         }
         let users = self.authorize(Access::Login)?.store.users();
         Ok(users.user(name).ok_or(Unauthorized::UserNotFound)?.roles.clone())
@@ -51,7 +51,7 @@ impl Session {
         let users = self.authorize(Access::Login)?.store.users();
         let own = self.user_name().and_then(|name| users.user(name));
         if !own.is_some_and(|user| user.roles.iter().any(|own| own == role)) {
-            self.authorize(Access::Root)?;
+            self.authorize_for("role-get", Access::Root)?;
         }
         let known = users.role(role).ok_or(Unauthorized::RoleNotFound)?;
         if role == ROOT {

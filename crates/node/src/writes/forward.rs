@@ -185,5 +185,5 @@ fn decode_written(written: pb::Written) -> Result<WritesDone> {
     let at = LogId { term: written.term, index: written.index };
     let acked = written.acked.iter().filter_map(|name| MemberName::parse(name).ok()).collect();
     let replies = written.replies.into_iter().map(|reply| reply.try_into().ok()).collect::<Option<_>>();
-    Ok(WritesDone { at, replies: replies.ok_or_else(unknown_kind)?, leader, acked })
+    Ok(WritesDone { at, replies: replies.ok_or_else(unknown_kind)?, leader, acked, sent: None })
 }

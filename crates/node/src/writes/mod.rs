@@ -68,8 +68,12 @@ pub struct Writes {
 
 impl Writes {
     /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node has applied the
-    /// command by then.
-    pub async fn submit(&self, mut command: Command, options: WriteOptions) -> Result<Written<Reply>> {
+    /// command by then. Also returns when the command left the queue.
+    pub async fn submit(
+        &self,
+        mut command: Command,
+        options: WriteOptions,
+    ) -> Result<(Written<Reply>, Option<Instant>)> {
         planted::check_only_on_arrival(&mut command, self);
         let request = WriteRequest { commands: vec![command], options };
 
@@ -78,7 +82,7 @@ impl Writes {
             return Err(Error::DiskFull);
         }
 
-        let WritesDone { at, mut replies, leader, acked } = match options.awaits_leader {
+        let WritesDone { at, mut replies, leader, acked, sent } = match options.awaits_leader {
             false => self.replicate(request).await?,
             true => retry_until_leader(options.timeout, |left| self.replicate(request.within(left))).await?,
         };
@@ -87,7 +91,7 @@ impl Writes {
             Some(Reply::Replayed(first)) => (Some(*first), true),
             reply => (reply, false),
         };
-        Ok(Written { reply, replayed, at, leader, acked })
+        Ok((Written { reply, replayed, at, leader, acked }, sent))
     }
 
     /// Queues the commands of a client, of this node or of a follower, and waits for their replies.
@@ -198,7 +202,9 @@ impl Writes {
         let timeout = batch.iter().map(|queued| queued.request.options.timeout).max().unwrap_or_default();
         let (commands, waiters) = split(batch);
         let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout) };
-        send_replies(waiters, forward::send(&self.consensus, leader, request).await);
+        let sent = Some(Instant::now());
+        let done = forward::send(&self.consensus, leader, request).await;
+        send_replies(waiters, done.map(|done| WritesDone { sent, ..done }));
     }
 
     /// Appends the batch to the log as one entry, and replies when that is committed and applied.
@@ -210,6 +216,7 @@ impl Writes {
         let (slot, persisted) =
             waiters.iter().any(|waiter| waiter.replies_early).then(PersistedSlot::new).unzip();
 
+        let sent = Some(Instant::now());
         let mut applied = pin!(self.consensus.propose(entry, slot));
         let outcome = match persisted {
             None => applied.await,
@@ -217,7 +224,7 @@ impl Writes {
             Some(persisted) => match select(&mut applied, persisted).await {
                 Either::Left((outcome, _)) => outcome,
                 Either::Right((persisted, _)) => {
-                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at));
+                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at, sent));
                     applied.await
                 }
             },
@@ -234,6 +241,7 @@ impl Writes {
                     replies,
                     leader: self.name.clone(),
                     acked: self.consensus.holders(at.index),
+                    sent,
                 })
             }
             // Only a change of the membership can be refused.
@@ -244,9 +252,9 @@ impl Writes {
     }
 
     /// Answers the waiters that only need their writes in this node's own log.
-    fn reply_early(&self, waiters: &mut [Waiter], at: LogId) {
+    fn reply_early(&self, waiters: &mut [Waiter], at: LogId, sent: Option<Instant>) {
         let leader = self.name.clone();
-        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader };
+        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader, sent };
         for waiter in waiters.iter_mut().filter(|waiter| waiter.replies_early) {
             if let Some(asker) = waiter.asker.take() {
                 asker.answer(Ok(done.clone()));
@@ -283,7 +291,8 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
                 let replies = replies.by_ref().take(waiter.commands).collect();
                 let (leader, acked) = (done.leader.clone(), done.acked.clone());
                 if let Some(asker) = waiter.asker {
-                    answers.add(asker, Ok(WritesDone { at: done.at, replies, leader, acked }));
+                    answers
+                        .add(asker, Ok(WritesDone { at: done.at, replies, leader, acked, sent: done.sent }));
                 }
             }
         }
@@ -298,10 +307,12 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
 /// Methods for the node's other services.
 impl Writes {
     /// Replicates a command of this node itself. Refused if another member is the leader.
-    pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<()> {
+    pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<Option<Reply>> {
         let command = Command { caller: Some(self.own_caller()), ..op.into() };
         let options = WriteOptions::as_leader(Ack::Quorum, timeout);
-        self.replicate(WriteRequest { commands: vec![command], options }).await.map(drop)
+        self.replicate(WriteRequest { commands: vec![command], options })
+            .await
+            .map(|mut done| done.replies.pop())
     }
 
     pub fn formats(&self) -> LogFormats {

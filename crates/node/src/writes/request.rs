@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use tokio::time::Instant;
 
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
@@ -77,6 +78,8 @@ pub struct WritesDone {
     pub leader: MemberName,
     /// See [`Written::acked`].
     pub acked: Arc<[MemberName]>,
+    /// When the batch left this node's queue, for the slow-request log.
+    pub sent: Option<Instant>,
 }
 
 /// The properties that writes must share to be forwarded in one message. The leader answers or

@@ -282,7 +282,7 @@ impl Session {
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
         let line = Queue::of(name);
-        let head = line.head(&self.authorize(Access::Read(&line.range()))?.store);
+        let head = line.head(&self.authorize_for("range", Access::Read(&line.range()))?.store);
         head.map_err(|error| failed(error, None))
     }
 
@@ -300,7 +300,7 @@ impl Session {
     /// Waits until the election has a leader.
     pub async fn next_leader(&self, name: &[u8]) -> Result<LeaderSeen> {
         let line = Queue::of(name);
-        let node = self.authorize(Access::Read(&line.range()))?;
+        let node = self.authorize_for("watch", Access::Read(&line.range()))?;
         let seen = node.reads.look_until(|store| line.leads(store)).await?;
         self.authorize(Access::Read(&line.range()))?;
         seen.map_err(|error| failed(error, None))

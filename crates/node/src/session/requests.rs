@@ -1,0 +1,173 @@
+//! Describes each request of a session for [`crate::requests`], whichever protocol has brought it.
+//!
+//! An operation begins a [`Tracked`] and finishes it with its outcome. If the client hangs up, the protocol drops the
+//! operation in the middle, and the drop reports that.
+
+use std::borrow::Borrow;
+
+use tokio::time::Instant;
+
+use crate::Shared;
+use crate::requests::{Busiest, Excerpt, Finished, Kind, Outcome, Request, Subject, is_denial, operation_of};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::log::{self, command::Op, txn_op};
+use bellwether_store::{Access, KeyRange};
+
+use super::ops::MemberChange;
+use super::{Caller, ReadOptions, Session};
+
+/// A request under way. `S` is a session, or a reference to one.
+pub(super) struct Tracked<S: Borrow<Session>> {
+    session: S,
+    pub request: Request,
+    /// The outcome to report when this is dropped. `None` once the request is reported.
+    on_drop: Option<Outcome<'static>>,
+}
+
+impl<S: Borrow<Session>> Tracked<S> {
+    pub fn finish(&mut self, outcome: Outcome<'_>) {
+        self.on_drop = None;
+        let session: &Session = self.session.borrow();
+        let user = match session.caller() {
+            Caller::User { name, .. } => Some(&**name),
+            Caller::Anybody => None,
+        };
+        let address = session.remote.as_ref().map(|remote| remote.address);
+        let finished = Finished { address, user, request: &self.request, outcome, ended: Instant::now() };
+        session.node().requests.note(&finished);
+    }
+
+    pub fn finish_with<T>(&mut self, result: Result<T>) -> Result<T> {
+        self.finish(result.as_ref().map_or_else(Outcome::Failed, |_| Outcome::Done));
+        result
+    }
+
+    /// Waits as [`Session::readable`] does. That is the first stage of a read.
+    pub async fn readable(&mut self, options: ReadOptions) -> Result<()> {
+        // The client chose to wait for a revision, which may not even exist yet.
+        self.request.waits = options.min_revision.is_some();
+        let session: &Session = self.session.borrow();
+        session.readable(options).await?;
+        self.request.waited = Some(Instant::now());
+        Ok(())
+    }
+
+    /// For a read that goes on in steps: the request ends successfully when the result is dropped.
+    pub fn until_dropped(mut self) -> Tracked<Session> {
+        self.on_drop = None;
+        let request = Request { subject: self.request.subject.take(), ..self.request };
+        let session: &Session = self.session.borrow();
+        Tracked { session: session.clone(), request, on_drop: Some(Outcome::Done) }
+    }
+}
+
+impl<S: Borrow<Session>> Drop for Tracked<S> {
+    fn drop(&mut self) {
+        if let Some(outcome) = self.on_drop {
+            self.finish(outcome);
+        }
+    }
+}
+
+impl Session {
+    /// Returns the busiest clients and key prefixes of this node in the last ten seconds. Only the role `root` may do
+    /// this, because they name other users and their keys.
+    pub fn busiest(&self) -> Result<Busiest> {
+        Ok(self.authorize(Access::Root)?.requests.busiest())
+    }
+
+    /// Returns the number of audit records that this node has dropped since its start.
+    pub fn lost_audit_records(&self) -> u64 {
+        self.node().requests.lost_records()
+    }
+
+    /// Reports a request that a protocol denies before it parses the request. Ignores other errors.
+    pub fn note_denial(&self, method: &str, path: &str, error: &Error) {
+        if is_denial(error) {
+            let mut tracked = self.track("request", Kind::Read, None);
+            let route = || Subject::Route(Excerpt::of(format!("{method} {path}").as_bytes()));
+            self.node().requests.describe(&mut tracked.request, route);
+            tracked.finish(Outcome::Failed(error));
+        }
+    }
+
+    pub(super) fn track(&self, operation: &'static str, kind: Kind, key: Option<&[u8]>) -> Tracked<&Self> {
+        let request = Request::begin(operation, kind, key);
+        Tracked { session: self, request, on_drop: Some(Outcome::Abandoned) }
+    }
+
+    /// Tracks a request that takes long by design, such as a backup or the comparison of a password.
+    pub(super) fn track_long(&self, operation: &'static str, kind: Kind) -> Tracked<&Self> {
+        let mut tracked = self.track(operation, kind, None);
+        tracked.request.waits = true;
+        tracked
+    }
+
+    pub(super) fn track_command(&self, op: &Op, kind: Kind) -> Tracked<&Self> {
+        let key = match op {
+            Op::Put(put) => Some(&put.key[..]),
+            Op::Delete(delete) => Some(&delete.key[..]),
+            Op::Increment(increment) => Some(&increment.key[..]),
+            Op::Txn(txn) => first_key(txn),
+            _ => None,
+        };
+        let mut tracked = self.track(operation_of(op), kind, key);
+        self.node().requests.describe(&mut tracked.request, || Subject::Command(op.clone()));
+        tracked
+    }
+
+    pub(super) fn track_members(&self, change: &MemberChange) -> Tracked<&Self> {
+        let operation = match change {
+            MemberChange::Add(_) => "member-add",
+            MemberChange::Remove(_) => "member-remove",
+            MemberChange::Promote(_) => "member-promote",
+            MemberChange::Move(_) => "member-update",
+        };
+        let mut tracked = self.track_long(operation, Kind::Write);
+        self.node().requests.describe(&mut tracked.request, || Subject::Members(change.clone()));
+        tracked
+    }
+
+    /// Tracks the check of a password as a request of the user who tries to log in. A name that belongs to no user is
+    /// left out, because it may be a password in the wrong field.
+    pub(super) async fn track_login<T>(
+        &self,
+        name: &str,
+        check: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let claimed = self.of(match self.store().users().user(name) {
+            Some(_) => Caller::User { name: name.into(), revision: 0 },
+            None => Caller::Anybody,
+        });
+        let mut tracked = claimed.track_long("login", Kind::Access);
+        tracked.finish_with(check.await)
+    }
+
+    /// Like [`Session::authorize`], for an operation that is reported only if it is denied.
+    pub(super) fn authorize_for(&self, operation: &'static str, access: Access<'_>) -> Result<&Shared> {
+        self.authorize(access).inspect_err(|error| {
+            let key = match access {
+                Access::Read(range) | Access::Write(range) => Some(start_of(range)),
+                Access::ReadKey(key) | Access::WriteKey(key) => Some(key),
+                Access::Open | Access::Login | Access::Root => None,
+            };
+            self.track(operation, Kind::Read, key).finish(Outcome::Failed(error));
+        })
+    }
+}
+
+pub(super) fn start_of(range: &KeyRange) -> &[u8] {
+    let (KeyRange::One(start) | KeyRange::Between(start, _) | KeyRange::From(start)) = range;
+    start
+}
+
+/// The key of the first operation, or else of the first comparison.
+fn first_key(txn: &log::Txn) -> Option<&[u8]> {
+    let of_operation = txn.success.iter().chain(&txn.failure).find_map(|part| match part.op.as_ref()? {
+        txn_op::Op::Range(range) => Some(&range.key[..]),
+        txn_op::Op::Put(put) => Some(&put.key[..]),
+        txn_op::Op::Delete(delete) => Some(&delete.key[..]),
+        txn_op::Op::Txn(nested) => first_key(nested),
+    });
+    of_operation.or(txn.compares.first().map(|compare| &compare.key[..]))
+}
