@@ -47,40 +47,42 @@ impl Session {
     }
 
     /// Replicates one command in the name of the caller. Returns an error if apply refuses it.
-    pub(super) async fn write<T: TryFrom<Reply, Error = Error>>(
+    pub(super) fn write<T: TryFrom<Reply, Error = Error>>(
         &self,
         op: Op,
         condition: Option<Condition>,
         options: WriteOptions,
-    ) -> Result<Written<T>> {
-        let kind = if matches!(op, Op::LeaseRenew(_)) { Kind::Renewal } else { Kind::Write };
-        let mut tracked = self.track_command(&op, kind);
+    ) -> impl Future<Output = Result<Written<T>>> {
+        // Outside the future, which would otherwise keep room for both the command and its parts.
         let precondition = condition.map(|is| log::Precondition { is: Some(is) });
         let command = log::Command { precondition, caller: self.caller().to_log(), ..op.into() };
         let command = self.with_idempotency_key(command);
 
-        // This check of the permissions only refuses early. Apply makes the one that counts.
-        let submitted = match self.admit(&command, options.timeout).await {
-            Ok(writes) => writes.submit(command, options).await,
-            Err(error) => Err(error),
-        };
-        let written = submitted.and_then(|(written, sent)| {
-            tracked.request.waited = sent;
-            match written.reply {
-                Some(Reply::Refused { why }) => Err(Error::Refused(why)),
-                Some(Reply::PreconditionFailed { current, .. }) => Err(Error::ConditionFailed { current }),
-                _ => Ok(written),
-            }
-        });
+        async move {
+            let mut tracked = self.track_command(&command, Kind::Write);
+            // This check of the permissions only refuses early. Apply makes the one that counts.
+            let admitted = self.admit(&command, options.timeout).await;
+            let writes = admitted.inspect_err(|error| tracked.finish(Outcome::Failed(error)))?;
+            let written = writes.submit(command, options).await.and_then(|(written, sent)| {
+                tracked.request.waited = sent;
+                match written.reply {
+                    Some(Reply::Refused { why }) => Err(Error::Refused(why)),
+                    Some(Reply::PreconditionFailed { current, .. }) => {
+                        Err(Error::ConditionFailed { current })
+                    }
+                    _ => Ok(written),
+                }
+            });
 
-        tracked.finish(match &written {
-            Ok(Written { reply: None, .. }) => Outcome::Accepted,
-            Ok(Written { reply: Some(reply), replayed: true, .. }) => Outcome::Replayed(reply),
-            Ok(Written { reply: Some(reply), .. }) => Outcome::Applied(reply),
-            Err(error) => Outcome::Failed(error),
-        });
-        let Written { reply, replayed, at, leader, acked } = written?;
-        Ok(Written { reply: reply.map(T::try_from).transpose()?, replayed, at, leader, acked })
+            tracked.finish(match &written {
+                Ok(Written { reply: None, .. }) => Outcome::Accepted,
+                Ok(Written { reply: Some(reply), replayed: true, .. }) => Outcome::Replayed(reply),
+                Ok(Written { reply: Some(reply), .. }) => Outcome::Applied(reply),
+                Err(error) => Outcome::Failed(error),
+            });
+            let Written { reply, replayed, at, leader, acked } = written?;
+            Ok(Written { reply: reply.map(T::try_from).transpose()?, replayed, at, leader, acked })
+        }
     }
 
     /// `condition` is allowed only for a single key.
@@ -111,15 +113,15 @@ impl Session {
     /// state.
     pub async fn read_txn(&self, txn: Txn, pace: &impl Pace, options: ReadOptions) -> Result<TxnDone> {
         let txn: log::Txn = txn.into();
-        let op = Op::Txn(txn.clone());
-        let mut tracked = self.track_command(&op, Kind::Read);
-        let command = log::Command { caller: self.caller().to_log(), ..op.into() };
+        let command = log::Command { caller: self.caller().to_log(), ..Op::Txn(txn.clone()).into() };
+        let mut tracked = self.track_command(&command, Kind::Read);
         let store = self.store();
 
         let done = async {
             tracked.readable(options).await?;
             store.authorize(&command)?;
-            let read = store.read_txn(&txn, pace).await;
+            // On the heap, because otherwise every call of the KV service would carry this state.
+            let read = Box::pin(store.read_txn(&txn, pace)).await;
             // Users or permissions may have changed during the read.
             store.authorize(&command)?;
             match read.map_err(|error| failed(error, None))? {

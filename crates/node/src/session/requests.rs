@@ -103,7 +103,9 @@ impl Session {
         tracked
     }
 
-    pub(super) fn track_command(&self, op: &Op, kind: Kind) -> Tracked<&Self> {
+    pub(super) fn track_command(&self, command: &log::Command, kind: Kind) -> Tracked<&Self> {
+        let op = command.op.as_ref().expect("a session makes each command from an operation");
+        let kind = if matches!(op, Op::LeaseRenew(_)) { Kind::Renewal } else { kind };
         let key = match op {
             Op::Put(put) => Some(&put.key[..]),
             Op::Delete(delete) => Some(&delete.key[..]),
