@@ -173,12 +173,11 @@ fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> 
 
 impl Report {
     fn tables(&self) -> String {
-        let head = |name: &str| ["READS/S", "WRITES/S", "MEAN MS", name].map(str::to_owned);
-        let mut lines = vec![head("CLIENT")];
-        lines.extend(self.clients.iter().chain([&self.total]).map(Row::cells));
-        lines.extend([Default::default(), head("PREFIX")]);
-        lines.extend(self.prefixes.iter().map(Row::cells));
-        columns(&lines)
+        let head = |name: &str| vec![["READS/S", "WRITES/S", "MEAN MS", name].map(str::to_owned)];
+        let (mut clients, mut prefixes) = (head("CLIENT"), head("PREFIX"));
+        clients.extend(self.clients.iter().chain([&self.total]).map(Row::cells));
+        prefixes.extend(self.prefixes.iter().map(Row::cells));
+        format!("{}\n{}", columns(&clients), columns(&prefixes))
     }
 }
 

@@ -9,8 +9,7 @@ use serde::Serialize;
 use super::text::escaped;
 use super::{Finished, Outcome, Subject};
 use bellwether_base::proto::log::change_users::Change;
-use bellwether_base::proto::log::permission::Kind as PermissionKind;
-use bellwether_base::proto::log::{AlarmKind, Txn, TxnOp, command::Op, txn_op};
+use bellwether_base::proto::log::{Txn, TxnOp, command::Op, txn_op};
 use bellwether_base::proto::peer::change_members_request::Change as MemberChange;
 use bellwether_base::types::{MemberId, Revision};
 use bellwether_store::Reply;
@@ -109,8 +108,8 @@ impl<'a> Record<'a> {
                 self.details = Some(Details::Leases { leases: expired.ids.iter().map(lease_id).collect() });
             }
             Op::SetAlarm(alarm) => {
-                let (kind, member): (AlarmKind, _) = (alarm.kind(), MemberId(alarm.member).to_string());
-                self.details = Some(Details::Alarm { alarm: kind.as_str_name(), member });
+                let member = MemberId(alarm.member).to_string();
+                self.details = Some(Details::Alarm { alarm: alarm.kind().as_str_name(), member });
             }
             Op::ChangeUsers(users) => users.change.iter().for_each(|change| self.add_user_change(change)),
             Op::LeaseTick(_) | Op::StateCheck(_) => {}
@@ -166,9 +165,7 @@ impl<'a> Record<'a> {
                 // A revocation removes the permission of any kind.
                 let granted = permission.filter(|_| matches!(change, Change::GrantPermission(_)));
                 Some(match granted.map(|it| it.kind()) {
-                    Some(kind) => {
-                        Details::Permission { role, permission: PermissionKind::as_str_name(&kind) }
-                    }
+                    Some(kind) => Details::Permission { role, permission: kind.as_str_name() },
                     None => Details::Role { role },
                 })
             }
@@ -207,9 +204,7 @@ fn member_details(change: &MemberChange) -> Details<'_> {
         MemberChange::Remove(member) | MemberChange::Promote(member) => (Some(*member), None),
         MemberChange::Move(moved) => (Some(moved.member), Some(&moved.url)),
     };
-    // The URL is not validated yet, so it may have a password before the host.
-    let url = url.map(|url| name(url.rsplit_once('@').map_or(url, |(_, host)| host)));
-    Details::Member { member: member.map(|id| MemberId(id).to_string()), url }
+    Details::Member { member: member.map(|id| MemberId(id).to_string()), url: url.map(|url| name(url)) }
 }
 
 /// The store's revision after the command.
