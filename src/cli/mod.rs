@@ -13,6 +13,7 @@ mod complete;
 mod context;
 mod del;
 pub mod docs;
+mod doctor;
 mod dry_run;
 mod du;
 mod elect;
@@ -130,6 +131,8 @@ enum Command {
     Elect(elect::Elect),
     /// Grant, renew, revoke or show leases, or keep one alive while a command runs
     Lease(lease::Lease),
+    /// Find out why the cluster is slow or at risk, and what to do next
+    Doctor(doctor::Doctor),
     /// Show the role, term and readiness of every node
     Status(status::Status),
     /// Show how much space the keys take, by prefix
@@ -200,6 +203,7 @@ impl Cli {
             Command::Lock(lock) => lock.run(),
             Command::Elect(elect) => elect.run(),
             Command::Lease(lease) => lease.run(),
+            Command::Doctor(doctor) => doctor.run(),
             Command::Status(status) => status.run(),
             Command::Du(du) => du.run(),
             Command::Member(member) => member.run(),

@@ -3,6 +3,8 @@
 
 mod peers;
 pub mod quantile;
+pub mod requests;
+mod timings;
 mod traffic;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -13,6 +15,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 pub use peers::{PeerMetrics, Peers};
+pub use timings::{Timings, Total};
 pub use traffic::{Counted, Traffic};
 
 /// The labels of a histogram of answered requests. Routes are patterns instead of paths, so that clients
@@ -58,6 +61,8 @@ pub struct Metrics {
     pub requests_inflight: Gauge,
     pub request_seconds: Family<RequestLabels, Histogram, fn() -> Histogram>,
     pub refused: Family<RefusalLabels, Counter>,
+    /// Requests that were not done when their time was up.
+    pub request_timeouts: Counter,
     /// The open streams of watches, and the watches on these streams.
     pub watch_streams: Gauge,
     pub watchers: Gauge,
@@ -163,6 +168,7 @@ impl Default for Metrics {
             requests_inflight: Gauge::default(),
             request_seconds: Family::new_with_constructor(request_histogram),
             refused: Family::default(),
+            request_timeouts: Counter::default(),
             watch_streams: Gauge::default(),
             watchers: Gauge::default(),
             slow_watchers: Gauge::default(),
@@ -236,6 +242,11 @@ impl Metrics {
             "Duration of client requests",
             Unit::Seconds,
             self.request_seconds.clone(),
+        );
+        registry.register(
+            "request_timeouts",
+            "Client requests that timed out",
+            self.request_timeouts.clone(),
         );
         registry.register(
             "refused",

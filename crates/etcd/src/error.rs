@@ -192,9 +192,7 @@ fn known(error: &Error) -> (Code, &'static str) {
         Error::NotReady { .. } => (Code::Unavailable, ""),
         Error::Stopping => (Code::Unavailable, "etcdserver: server stopped"),
         Error::StateDiffers { .. } => (Code::DataLoss, "etcdserver: corrupt cluster"),
-        Error::Unknown { .. } | Error::ReadTimeout { .. } => {
-            (Code::Unavailable, "etcdserver: request timed out")
-        }
+        Error::Unknown { .. } | Error::ReadTimeout { .. } => (Code::Unavailable, TIMED_OUT),
         Error::Compacted { .. } => {
             (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted")
         }
@@ -319,6 +317,14 @@ pub fn status_class(status: &Status) -> &'static str {
         Code::Unavailable | Code::Internal | Code::DataLoss | Code::Unknown | Code::DeadlineExceeded => "5xx",
         _ => "4xx",
     }
+}
+
+/// etcd's text for a request that the node has given up.
+const TIMED_OUT: &str = "etcdserver: request timed out";
+
+/// Whether the node's or the client's time for a call was up.
+pub fn is_timeout(status: &Status) -> bool {
+    status.code() == Code::DeadlineExceeded || status.message() == TIMED_OUT
 }
 
 #[cfg(test)]

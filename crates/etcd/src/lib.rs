@@ -231,6 +231,9 @@ impl Api {
 
     /// `error` is the status of a call that failed.
     fn count(&self, call: &'static Call, began: Instant, error: Option<&Status>) {
+        if error.is_some_and(error::is_timeout) {
+            self.session.metrics().request_timeouts.inc();
+        }
         let status = error.map_or("2xx", error::status_class);
         let labels = RequestLabels { method: "grpc", route: call.label(), status };
         let seconds = began.elapsed().as_secs_f64();

@@ -19,6 +19,7 @@ mod compact;
 mod conditions;
 #[cfg(test)]
 mod docs_tests;
+mod doctor;
 mod elections;
 mod error;
 mod events;
@@ -45,6 +46,7 @@ mod reply;
 pub mod routes;
 mod rows;
 mod scrape;
+mod scrape_facts;
 mod scrape_text;
 mod snapshot;
 mod sse;
@@ -211,6 +213,9 @@ pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
 fn refuse(session: &Session, surface: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
     let is_v1 = surface.is_some_and(|surface| surface.path.starts_with("/v1/"));
     let mut response = error.into_response(surface.is_some_and(HttpSurface::changes_cluster), is_v1);
+    if response.status() == StatusCode::GATEWAY_TIMEOUT {
+        session.metrics().request_timeouts.inc();
+    }
     let is_limited = surface.is_some_and(|surface| surface.terms.limit != Limit::None);
     if is_limited && response.status() != StatusCode::TOO_MANY_REQUESTS {
         reply::placed(session, &mut response);

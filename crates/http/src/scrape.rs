@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::error::{ApiError, ApiResult};
-use super::{reply, scrape_text};
+use super::{reply, scrape_facts, scrape_text};
 use bellwether_base::metrics::as_gauge;
 use bellwether_base::types::Role;
 use bellwether_node::session::ops::StoreStats;
@@ -63,6 +63,7 @@ impl fmt::Debug for Figures {
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         encode(&self.0.status(), &self.0.stats(), &mut encoder)?;
+        scrape_facts::encode(&self.0.measurements(), &mut encoder)?;
         let name = "bellwether_log_disk_bytes";
         let gauge = encoder.encode_descriptor(name, "Bytes of the log on disk", None, MetricType::Gauge)?;
         as_gauge(self.0.log_disk_bytes()).encode(gauge)?;

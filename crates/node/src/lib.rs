@@ -59,7 +59,9 @@ use bellwether_base::env::{Threads, World};
 use bellwether_base::metrics::Metrics;
 
 use self::health::Health;
+use self::maintenance::last_backup::LastBackup;
 use self::maintenance::leaderless::Leaderless;
+use self::maintenance::recent::Recent;
 use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
@@ -101,6 +103,8 @@ struct Shared {
     reads: Arc<Reads>,
     watching: watch::Hub,
     leaderless: Arc<Leaderless>,
+    recent: Arc<Recent>,
+    last_backup: LastBackup,
     logins: Arc<session::Logins>,
     backups: session::Backups,
     bootstrap: Bootstrap,

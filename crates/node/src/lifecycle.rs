@@ -22,6 +22,7 @@ use super::leader_transfer::LeaderTransfer;
 use super::lease_clock::LeaseClock;
 use super::leases::Leases;
 use super::maintenance::disk::DiskSpace;
+use super::maintenance::last_backup::LastBackup;
 use super::maintenance::state_check::{Checks, StateComparer};
 use super::maintenance::{clean_shutdown, compaction};
 use super::membership::addresses::{self, Locator};
@@ -153,6 +154,8 @@ impl Node {
             faults,
             watching,
             leaderless: Arc::default(),
+            recent: Arc::default(),
+            last_backup: LastBackup::load(disk.as_ref()),
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
             backups: Backups::default(),
@@ -308,6 +311,9 @@ impl Node {
         tasks.0.spawn_on(feeding, &world.threads.next_serving());
         tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
         tasks.spawn(reads.clone().recover());
+        tasks.spawn(self.shared.recent.clone().probe_core());
+        let sampling = self.shared.recent.clone().keep_sampling(consensus.clone(), metrics.clone());
+        tasks.0.spawn_on(sampling.boxed(), &world.threads.next_serving());
 
         let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
         let members = Arc::new(Members {

@@ -18,6 +18,11 @@ pub struct ProcessUsage {
     pub started_at: f64,
 }
 
+/// The memory that this process uses. It is cheaper than [`usage`], which counts the open files.
+pub fn resident_bytes() -> Option<u64> {
+    platform::usage(std::process::id()).map(|usage| usage.resident_bytes)
+}
+
 /// Reads the usage of this process. Returns `None` if the system does not tell, as in a container without `/proc`.
 pub fn usage() -> Option<ProcessUsage> {
     let pid = std::process::id();

@@ -1,12 +1,14 @@
 //! The metrics of the connections to other members.
 
+use std::sync::Arc;
+
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use super::Traffic;
+use super::{Timings, Traffic};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 #[expect(non_snake_case, reason = "dashboards know the label by this name")]
@@ -27,6 +29,8 @@ pub struct PeerMetrics {
     pub traffic: Traffic,
     pub failures: Counter,
     pub round_trip_seconds: Histogram,
+    /// The times from sending entries to their acknowledgement.
+    pub replication: Arc<Timings>,
     /// 1 while the member answers.
     pub active: Gauge,
 }
@@ -68,6 +72,7 @@ impl Peers {
             },
             failures: self.failures.get_or_create_owned(&to),
             round_trip_seconds: self.round_trip_seconds.get_or_create_owned(&to),
+            replication: Arc::default(),
             active: self.active.get_or_create_owned(&to),
         }
     }

@@ -6,17 +6,20 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+use super::Total;
+
 /// The number of observations in each bucket of a histogram and in all buckets below it, with the bucket's
-/// upper end in seconds.
+/// upper end in seconds, and the sum of all observations.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Buckets(Vec<(f64, f64)>);
+pub struct Buckets(Vec<(f64, f64)>, f64);
 
 impl Buckets {
     /// Adds up histograms that have the same buckets.
     pub fn of<'a>(histograms: impl IntoIterator<Item = &'a Histogram>) -> Self {
         let mut sum = Self::default();
         for histogram in histograms {
-            let read = read(histogram);
+            let Self(read, seconds) = read(histogram);
+            sum.1 += seconds;
             if sum.0.is_empty() {
                 sum.0 = read;
             } else {
@@ -28,6 +31,10 @@ impl Buckets {
 
     pub fn count(&self) -> f64 {
         self.0.last().map_or(0.0, |(_, count)| *count)
+    }
+
+    pub fn total(&self) -> Total {
+        Total { count: self.count() as u64, seconds: self.1 }
     }
 
     /// The quantile, in seconds, of the observations since `earlier`. Within a bucket, observations count as
@@ -49,18 +56,19 @@ impl Buckets {
 }
 
 /// Reads the buckets from the histogram's text, because the crate does not offer them in another way.
-fn read(histogram: &Histogram) -> Vec<(f64, f64)> {
+fn read(histogram: &Histogram) -> Buckets {
     let mut registry = Registry::default();
     registry.register("h", "", histogram.clone());
     let mut text = String::new();
     if encode(&mut text, &registry).is_err() {
-        return Vec::new();
+        return Buckets::default();
     }
     let bucket = |line: &str| {
         let (end, count) = line.strip_prefix("h_bucket{le=\"")?.split_once("\"} ")?;
         Some((end.parse().ok()?, count.parse().ok()?))
     };
-    text.lines().filter_map(bucket).collect()
+    let sum = text.lines().find_map(|line| line.strip_prefix("h_sum ")?.parse().ok());
+    Buckets(text.lines().filter_map(bucket).collect(), sum.unwrap_or(0.0))
 }
 
 #[cfg(test)]

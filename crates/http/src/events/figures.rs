@@ -5,22 +5,13 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use bellwether_base::metrics::RequestLabels;
 use bellwether_base::metrics::quantile::Buckets;
+use bellwether_base::metrics::requests::{READS, WRITES};
 use bellwether_base::types::{LogIndex, Term};
 use bellwether_node::session::Session;
 use bellwether_node::session::observe::{EntryHead, EntryKind};
 
-/// Requests that write keys, and requests that read keys, as the metrics name them.
-const WRITES: [(&str, &str); 5] = [
-    ("PUT", "/key/{key}"),
-    ("DELETE", "/key/{key}"),
-    ("grpc", "KV/Put"),
-    ("grpc", "KV/DeleteRange"),
-    ("grpc", "KV/Txn"),
-];
-const READS: [(&str, &str); 3] = [("GET", "/key/{key}"), ("GET", "/v1/keys"), ("grpc", "KV/Range")];
-/// The window for quantiles, which need some observations.
+/// The window for quantiles and rates, which need some observations.
 const WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, Serialize)]
@@ -30,7 +21,10 @@ pub struct Rates {
     writes: u64,
     reads: u64,
     write_ms: Option<Quantiles>,
+    read_ms: Option<Quantiles>,
     fsync_ms: Option<Quantiles>,
+    /// `None` until the first window is over.
+    per_second: Option<PerSecond>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -39,20 +33,22 @@ struct Quantiles {
     p99: f64,
 }
 
+#[derive(Clone, Copy, Serialize)]
+struct PerSecond {
+    reads: f64,
+    errors: f64,
+    timeouts: f64,
+}
+
 /// The counters at the start of the current window, and the figures of the last one.
 pub struct Figures {
     since: Instant,
     writes: Buckets,
+    reads: Buckets,
     fsyncs: Buckets,
+    errors: u64,
+    timeouts: u64,
     last: Rates,
-}
-
-fn answered(session: &Session, requests: &[(&'static str, &'static str)]) -> Buckets {
-    let histograms = requests.iter().filter_map(|(method, route)| {
-        let labels = RequestLabels { method, route, status: "2xx" };
-        session.metrics().request_seconds.get(&labels).map(|histogram| histogram.clone())
-    });
-    Buckets::of(&histograms.collect::<Vec<_>>())
 }
 
 fn quantiles(now: &Buckets, before: &Buckets) -> Option<Quantiles> {
@@ -62,21 +58,41 @@ fn quantiles(now: &Buckets, before: &Buckets) -> Option<Quantiles> {
 
 impl Figures {
     pub fn new(session: &Session) -> Self {
-        let (writes, fsyncs) =
-            (answered(session, &WRITES), Buckets::of([&session.metrics().log_fsync_seconds]));
-        Self { since: Instant::now(), writes, fsyncs, last: Rates::default() }
+        let metrics = session.metrics();
+        Self {
+            since: Instant::now(),
+            writes: metrics.succeeded(WRITES),
+            reads: metrics.succeeded(READS),
+            fsyncs: Buckets::of([&metrics.log_fsync_seconds]),
+            errors: metrics.failed_requests(),
+            timeouts: metrics.request_timeouts.get(),
+            last: Rates::default(),
+        }
     }
 
     pub fn look(&mut self, session: &Session) -> Rates {
-        let Self { since, writes, fsyncs, .. } = Self::new(session);
-        self.last.writes = writes.count() as u64;
         if self.since.elapsed() >= WINDOW {
-            self.last.reads = answered(session, &READS).count() as u64;
-            self.last.write_ms = quantiles(&writes, &self.writes);
-            self.last.fsync_ms = quantiles(&fsyncs, &self.fsyncs);
-            (self.since, self.writes, self.fsyncs) = (since, writes, fsyncs);
+            let now = Self::new(session);
+            *self = Self { last: now.since(self), ..now };
         }
-        self.last
+        Rates { writes: session.metrics().succeeded(WRITES).count() as u64, ..self.last }
+    }
+
+    fn since(&self, before: &Self) -> Rates {
+        let seconds = (self.since - before.since).as_secs_f64();
+        let per_second = PerSecond {
+            reads: (self.reads.count() - before.reads.count()) / seconds,
+            errors: self.errors.saturating_sub(before.errors) as f64 / seconds,
+            timeouts: self.timeouts.saturating_sub(before.timeouts) as f64 / seconds,
+        };
+        Rates {
+            writes: self.writes.count() as u64,
+            reads: self.reads.count() as u64,
+            write_ms: quantiles(&self.writes, &before.writes),
+            read_ms: quantiles(&self.reads, &before.reads),
+            fsync_ms: quantiles(&self.fsyncs, &before.fsyncs),
+            per_second: Some(per_second),
+        }
     }
 }
 
@@ -98,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_metrics_have_these_requests() {
-        for (method, route) in WRITES.into_iter().chain(READS) {
+        for &(method, route) in WRITES.iter().chain(READS) {
             let is_call = method == "grpc" && CALLS.iter().any(|call| call.label() == route);
             let is_http = HTTP.iter().any(|surface| surface.method == method && surface.path == route);
             assert!(is_call || is_http, "{method} {route}");

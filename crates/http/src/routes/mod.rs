@@ -55,7 +55,7 @@ impl HttpSurface {
     /// Whether the request changes the cluster: its data, its members or its leader. Then a refusal says what
     /// became of the change.
     pub fn changes_cluster(&self) -> bool {
-        !self.method.is_safe() && !self.path.starts_with(LAB_PREFIX)
+        !self.method.is_safe() && !self.path.starts_with(LAB_PREFIX) && self.route != Route::Diagnosis
     }
 
     pub fn is_at(&self, path: &str) -> bool {

@@ -17,6 +17,7 @@ use http::request::Parts;
 use super::HttpSurface;
 use super::params::*;
 use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
+use crate::doctor;
 use crate::error::ApiResult;
 use crate::openapi::txn_body;
 use crate::rows::Row;
@@ -26,6 +27,7 @@ use crate::{
 };
 use bellwether_api::RequestBody;
 use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
+use bellwether_doctor::{Facts, Report};
 use bellwether_node::Session;
 
 /// A request of the laboratory. It has no limit, so that an overloaded node can be healed.
@@ -105,6 +107,16 @@ routes! { |app, session, parts, body|
         open("the role of this node, the leader and the first keys"),
         json::<status::StatusReply<'_>>(),
         status::get(session, &parts);
+
+    Facts: GET "/v1/facts" [],
+        terms(Right::Read, Life::Bounded, Limit::None, "the measurements of this node, for a diagnosis"),
+        json::<Facts>(),
+        doctor::facts(session, &parts);
+
+    Diagnosis: POST "/v1/diagnosis" [],
+        read("the findings that follow from the facts of all members"),
+        json::<Report>().takes(any_object()).example("", r#"{"facts":[]}"#),
+        Box::pin(doctor::diagnosis(session, &parts, body, &app.bodies)).await;
 
     Keys: GET "/v1/keys"
         [PREFIX, START, END, LIMIT, REVISION, KEYS_ONLY, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],

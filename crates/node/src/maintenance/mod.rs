@@ -4,9 +4,12 @@
 //! - [`state_check`] compares the replicas' states and raises an alarm if they differ.
 //! - [`leaderless`] notices that there has been no leader for some time.
 //! - [`clean_shutdown`] leaves a mark after a clean stop.
+//! - [`recent`] and [`last_backup`] keep the facts that need a memory of the past.
 
 pub mod clean_shutdown;
 pub mod compaction;
 pub mod disk;
+pub mod last_backup;
 pub mod leaderless;
+pub mod recent;
 pub mod state_check;

@@ -63,6 +63,8 @@ pub struct BackupParts {
     pub from: u64,
     /// The size of the whole backup.
     pub bytes: u64,
+    /// The bytes that have not been returned yet.
+    left: u64,
     steps: Steps<io::Result<Option<Bytes>>>,
     session: Session,
     /// The store's newest revision when the last part was requested.
@@ -80,7 +82,16 @@ impl BackupParts {
             let pause = PAUSE_PER_WRITE.saturating_mul(written.try_into().unwrap_or(u32::MAX));
             tokio::time::sleep(pause.min(MAX_PAUSE)).await;
         }
-        self.steps.next().await.and_then(|part| part).map_err(failed)
+        let part = self.steps.next().await.and_then(|part| part).map_err(failed)?;
+        if let Some(part) = &part {
+            // A sender that knows the size does not ask again after the last part.
+            self.left = self.left.saturating_sub(part.len() as u64);
+            if self.left == 0 {
+                let node = self.session.node();
+                node.last_backup.note(&node.world);
+            }
+        }
+        Ok(part)
     }
 }
 
@@ -125,6 +136,7 @@ impl Session {
             tag,
             from,
             bytes: backup.bytes(),
+            left: backup.bytes() - from,
             steps: workers.steps_in_background("backup", move || backup.next_chunk()),
             session: self.clone(),
             newest: node.store.revision(),

@@ -5,7 +5,7 @@
 //!
 //! - `kv`, `watches`, `leases`: keys, watches and leases;
 //! - `locks`: locks and elections;
-//! - `status`: the state of the node;
+//! - `status`, `facts`: the state of the node, and its measurements;
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
 //! - [`idempotency`]: writes that can be repeated safely;
 //! - [`observe`]: data for the web page;
@@ -20,6 +20,7 @@
 
 mod auth;
 mod backups;
+mod facts;
 mod idempotency;
 mod kv;
 pub mod lab;

@@ -157,6 +157,7 @@ where
                 Ok(Some(reply)) => {
                     let reply = reply.map_err(|status| unreachable(peer.failed(&bulk, &status)))?;
                     let sent = unanswered.lock().note_answer();
+                    peer.metrics().replication.note(sent.elapsed());
                     stalled = false;
                     yield append_from_pb(&peer, term, sent, reply)?;
                 }

@@ -119,6 +119,11 @@ impl Tls {
         certificate.common_name.clone().filter(|_| counts)
     }
 
+    /// The name of each file, and the time at which its first certificate expires, in seconds since 1970.
+    pub fn certificate_ends(&self) -> Vec<(String, i64)> {
+        self.setup.now().dates().ends.clone()
+    }
+
     /// Calls `renew` whenever the files were read again.
     pub async fn keep_renewing(self, renew: impl AsyncFn()) {
         let mut changes = self.setup.changes();

@@ -1,0 +1,119 @@
+//! Joins the facts of all members into one view of the cluster.
+//!
+//! Members may disagree, for example in a partition. The leader of the newest term then decides who is a member
+//! and who answers. Without a leader, the node with the newest term has the list of members.
+
+use crate::facts::{Facts, Latency, Member, Survey};
+use crate::rules::{disk, lag, process};
+use crate::words;
+
+/// A latency from fewer operations may be chance.
+const MIN_OPERATIONS: u64 = 3;
+
+pub struct Cluster<'a> {
+    pub survey: &'a Survey,
+    /// The nodes that have reported, each once.
+    pub nodes: Vec<&'a Facts>,
+    /// Nodes of another cluster than that of the first answer.
+    pub strangers: Vec<&'a Facts>,
+    pub leader: Option<&'a Facts>,
+    pub members: &'a [Member],
+    flags: &'a [String],
+}
+
+/// The milliseconds of a latency that rests on enough operations.
+pub fn measured(latency: Option<Latency>) -> Option<f64> {
+    latency.filter(|latency| latency.count >= MIN_OPERATIONS).map(|latency| latency.ms)
+}
+
+impl<'a> Cluster<'a> {
+    pub fn of(survey: &'a Survey, flags: &'a [String]) -> Self {
+        let id = survey.facts.iter().find_map(|facts| facts.cluster_id.as_ref());
+        let (mut nodes, strangers): (Vec<_>, _) = survey
+            .facts
+            .iter()
+            .partition(|facts| facts.cluster_id.is_none() || facts.cluster_id.as_ref() == id);
+        nodes.sort_by_key(|facts| (&facts.node_id, &facts.member_id));
+        nodes.dedup_by(|a, b| (&a.node_id, &a.member_id) == (&b.node_id, &b.member_id));
+
+        let leader = nodes.iter().copied().filter(|facts| facts.leads()).max_by_key(|facts| facts.term);
+        let newest = leader.or_else(|| nodes.iter().copied().max_by_key(|facts| facts.term));
+        let members = newest.map_or(&[][..], |facts| &facts.members);
+        Self { survey, nodes, strangers, leader, members, flags }
+    }
+
+    pub fn facts_of(&self, member: &Member) -> Option<&'a Facts> {
+        self.nodes.iter().copied().find(|facts| facts.is(member))
+    }
+
+    /// Whether the member answers neither the client nor any other member.
+    pub fn is_down(&self, member: &Member) -> bool {
+        let is_heard = match self.leader {
+            Some(_) => !member.silent,
+            None => self.nodes.iter().filter_map(|facts| facts.view_of(member)).any(|seen| !seen.silent),
+        };
+        !is_heard && self.facts_of(member).is_none() && !self.survey.outdated.contains(&member.node_id)
+    }
+
+    /// Whether the member has a fault of its own that keeps it from answering the others.
+    pub fn is_stuck(&self, member: &Member) -> bool {
+        let is_stuck = |facts| disk::hangs(facts) || process::is_core_stuck(facts);
+        self.is_down(member) || self.facts_of(member).is_some_and(is_stuck)
+    }
+
+    pub fn voters(&self) -> usize {
+        self.members.iter().filter(|member| member.voter).count()
+    }
+
+    pub fn majority(&self) -> usize {
+        self.voters() / 2 + 1
+    }
+
+    /// Whether the member could help to commit a write now.
+    pub fn works(&self, member: &Member) -> bool {
+        let is_left_behind = self.leader.is_some() && (member.silent || lag::is_behind(member));
+        !self.is_stuck(member) && !is_left_behind
+    }
+
+    pub fn working_voters(&self) -> usize {
+        self.members.iter().filter(|member| member.voter && self.works(member)).count()
+    }
+
+    /// A leader that the client cannot ask counts, too, if a follower knows it.
+    pub fn has_quorum(&self) -> bool {
+        self.nodes.iter().any(|facts| facts.leader_id.is_some()) && self.working_voters() >= self.majority()
+    }
+
+    pub fn failures_tolerated(&self) -> Option<usize> {
+        let spare = if self.has_quorum() { self.working_voters() - self.majority() } else { 0 };
+        (!self.members.is_empty()).then_some(spare)
+    }
+
+    /// The highest latency of this kind on any node.
+    pub fn slowest(&self, latency: impl Fn(&Facts) -> Option<Latency>) -> Option<f64> {
+        self.nodes.iter().filter_map(|facts| measured(latency(facts))).max_by(f64::total_cmp)
+    }
+
+    /// The number of recent timeouts, if it is more than chance.
+    pub fn timeouts(&self) -> Option<u64> {
+        let timeouts = self.nodes.iter().map(|facts| facts.timeouts).fold(0, u64::saturating_add);
+        (timeouts >= MIN_OPERATIONS).then_some(timeouts)
+    }
+
+    /// The effect on clients, with which the evidence for a cause of slow writes begins.
+    pub fn symptoms(&self) -> Option<String> {
+        let writes = self.slowest(|facts| facts.writes).map(|ms| format!("Writes take {}.", words::time(ms)));
+        let timeouts = self.timeouts().map(|count| format!("{count} requests timed out in ten seconds."));
+        Some(words::sentences([writes, timeouts])).filter(|text| !text.is_empty())
+    }
+
+    pub fn backup_age_seconds(&self) -> Option<u64> {
+        self.nodes.iter().filter_map(|facts| facts.backup_age_seconds).min()
+    }
+
+    /// A `bellwether` command for this cluster.
+    pub fn command(&self, command: &str) -> String {
+        let flags = self.flags.iter().map(|flag| format!(" {}", words::quoted(flag)));
+        format!("bellwether {command}{}", flags.collect::<String>())
+    }
+}

@@ -1,0 +1,94 @@
+//! Disks that hang, are slow, or fill up.
+
+use super::{avoid_or, grade};
+use crate::cluster::{Cluster, measured};
+use crate::facts::Facts;
+use crate::report::{Cause, Finding, Severity};
+use crate::words;
+
+/// A leader steps down after one second without a finished write, so twice that is no passing stall.
+const HUNG_MS: u64 = 2000;
+/// An SSD needs about a millisecond, and a hard disk 10 to 30.
+const FSYNC_MS: [f64; 2] = [50.0, 250.0];
+/// The room above the reserve that a node should have at least. A large store needs half its size.
+const MIN_ROOM_BYTES: u64 = 256 << 20;
+/// The used part of the quota that gets a warning.
+const QUOTA_SHARE: f64 = 0.8;
+
+pub fn hangs(facts: &Facts) -> bool {
+    facts.fsync_stalled_ms >= HUNG_MS
+}
+
+pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| Finding {
+        severity: Severity::Serious,
+        cause: Cause::HungDisk,
+        nodes: vec![facts.node_id.clone()],
+        title: format!("The disk of {} hangs.", facts.node_id),
+        evidence: format!("An fsync has been waiting for {}.", words::time(facts.fsync_stalled_ms as f64)),
+        advice: format!("On the machine of {}, look for I/O errors in the kernel's log.", facts.node_id),
+        command: "sudo dmesg | tail -n 30".to_owned(),
+    };
+    cluster.nodes.iter().filter(|facts| hangs(facts)).map(finding).collect()
+}
+
+pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
+    let fsync_ms = |facts: &Facts| {
+        // A thread that gets no CPU also notices late that its fsync is over.
+        measured(facts.fsync).filter(|ms| *ms >= FSYNC_MS[0] + facts.core_delay_ms && !hangs(facts))
+    };
+    let slow: Vec<_> =
+        cluster.nodes.iter().filter_map(|facts| Some((&facts.node_id, fsync_ms(facts)?))).collect();
+    let severity = slow.iter().filter_map(|(_, ms)| grade(*ms, FSYNC_MS)).max()?;
+    let nodes: Vec<String> = slow.iter().map(|(node, _)| (*node).clone()).collect();
+    let times: Vec<String> =
+        slow.iter().map(|(node, ms)| format!("{} on {node}", words::time(*ms))).collect();
+
+    let advice = "Give DATA_DIR a faster disk, or one that no other program writes to.";
+    let (advice, command) = avoid_or(cluster, &nodes, advice, "status --watch");
+    let fsync = format!("An fsync takes {}.", words::list(&times));
+    Some(Finding {
+        severity,
+        cause: Cause::SlowDisk,
+        title: match &nodes[..] {
+            [node] => format!("The disk of {node} is slow."),
+            _ => format!("The disks of {} are slow.", words::list(&nodes)),
+        },
+        nodes,
+        evidence: words::sentences([cluster.symptoms(), Some(fsync)]),
+        advice,
+        command,
+    })
+}
+
+pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let (node, stored) = (&facts.node_id, facts.store_bytes);
+        let wanted = facts.min_free_bytes.saturating_add(MIN_ROOM_BYTES.max(stored / 2));
+        let is_near = |quota: &u64| facts.lacks_room || stored as f64 >= *quota as f64 * QUOTA_SHARE;
+        let (evidence, advice) = match facts.free_disk_bytes.filter(|free| *free < wanted) {
+            Some(free) => {
+                let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
+                (format!("Its disk has {free} free, and MIN_FREE_BYTES is {reserve}."), "Enlarge the disk")
+            }
+            None => {
+                let (stored, quota) = (words::size(stored), words::size(facts.quota_bytes.filter(is_near)?));
+                (format!("It stores {stored}, and QUOTA_BACKEND_BYTES is {quota}."), "Raise the quota")
+            }
+        };
+        let (severity, title) = match facts.lacks_room {
+            true => (Severity::Serious, format!("{node} has no room for more data.")),
+            false => (Severity::Warning, format!("{node} is running out of space.")),
+        };
+        Some(Finding {
+            severity,
+            cause: Cause::DiskSpace,
+            nodes: vec![node.clone()],
+            title,
+            evidence,
+            advice: format!("{advice}, or find large prefixes, delete keys and compact."),
+            command: cluster.command("du"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}

@@ -1,0 +1,128 @@
+//! Neglect that does no harm yet: certificates, settings, versions and backups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::Cluster;
+use crate::facts::{Certificate, Facts};
+use crate::report::{Cause, Finding, Severity};
+use crate::words;
+
+const DAY_SECONDS: u64 = 86_400;
+/// The node's log warns from the same day on.
+const CERTIFICATE_WARNING_DAYS: u64 = 30;
+/// A week leaves time for a renewal by hand.
+const CERTIFICATE_SERIOUS_DAYS: u64 = 7;
+/// A daily backup has been missed.
+const BACKUP_NOTE_DAYS: u64 = 2;
+const BACKUP_WARNING_DAYS: u64 = 8;
+
+pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let first = facts.certificates.iter().min_by_key(|certificate| certificate.expires_in_seconds)?;
+        let Certificate { file, expires_in_seconds: left } = first;
+        let severity = match u64::try_from(*left).unwrap_or(0) / DAY_SECONDS {
+            ..CERTIFICATE_SERIOUS_DAYS => Severity::Serious,
+            CERTIFICATE_SERIOUS_DAYS..CERTIFICATE_WARNING_DAYS => Severity::Warning,
+            _ => return None,
+        };
+        let (node, span) = (&facts.node_id, words::span(left.unsigned_abs()));
+        let (state, when) = match *left < 0 {
+            true => ("has expired", format!("expired {span} ago")),
+            false => ("expires soon", format!("expires in {span}")),
+        };
+        Some(Finding {
+            severity,
+            cause: Cause::Certificate,
+            nodes: vec![node.clone()],
+            title: format!("A certificate of {node} {state}."),
+            evidence: format!("{file} {when}."),
+            advice: format!(
+                "Replace it and its key on the machine of {node}, which reloads them without a restart."
+            ),
+            command: format!("openssl x509 -noout -subject -enddate -in {}", words::quoted(file)),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+/// If the nodes have different values, returns those that deviate from the most frequent one, and all values in
+/// words.
+fn differences<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> Option<(Vec<String>, String)> {
+    let mut by_value = BTreeMap::<&String, Vec<String>>::new();
+    values.for_each(|(node, value)| by_value.entry(value).or_default().push(node.clone()));
+    let mut groups: Vec<_> = by_value.into_iter().collect();
+    groups.sort_by_key(|(_, nodes)| nodes.len());
+    let (_, rare) = groups.split_last().filter(|(_, rare)| !rare.is_empty())?;
+    let all: Vec<_> =
+        groups.iter().map(|(value, nodes)| format!("{value} on {}", words::list(nodes))).collect();
+    Some((rare.iter().flat_map(|(_, nodes)| nodes.clone()).collect(), all.join(", but ")))
+}
+
+pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |nodes, title, evidence, advice: &str| Finding {
+        severity: Severity::Warning,
+        cause: Cause::Settings,
+        nodes,
+        title,
+        evidence,
+        advice: advice.to_owned(),
+        command: cluster.command("status --ready"),
+    };
+    let names: BTreeSet<&String> = cluster.nodes.iter().flat_map(|facts| facts.settings.keys()).collect();
+    let differing = names.into_iter().filter_map(|name| {
+        let values =
+            cluster.nodes.iter().filter_map(|facts| Some((&facts.node_id, facts.settings.get(name)?)));
+        let (nodes, values) = differences(values)?;
+        let advice =
+            "Use one value everywhere. Restart one node at a time, and wait until all are ready in between.";
+        Some(finding(nodes, format!("{name} differs between members."), format!("It is {values}."), advice))
+    });
+    let unfit = cluster.nodes.iter().filter_map(|facts| {
+        let title = format!("The settings of {} do not fit its network.", facts.node_id);
+        let evidence = format!("It reports: {}.", facts.warning.as_ref()?);
+        let advice = "Make that change on one node at a time, and wait until all are ready in between.";
+        Some(finding(vec![facts.node_id.clone()], title, evidence, advice))
+    });
+    differing.chain(unfit).collect()
+}
+
+pub fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
+    let versions = cluster.members.iter().filter_map(|member| {
+        let version = cluster.facts_of(member).map(|facts| &facts.version).or(member.version.as_ref())?;
+        Some((&member.node_id, version))
+    });
+    let (nodes, versions) = differences(versions)?;
+    Some(Finding {
+        severity: Severity::Warning,
+        cause: Cause::Versions,
+        nodes,
+        title: "The members run different versions.".to_owned(),
+        evidence: format!("The version is {versions}."),
+        advice: "Complete the rolling upgrade, or roll it back.".to_owned(),
+        command: cluster.command("member list"),
+    })
+}
+
+/// A cluster without any backup gets the same time as one that made a backup at its start.
+pub fn backup(cluster: &Cluster<'_>) -> Option<Finding> {
+    let uptime =
+        cluster.nodes.iter().filter(|facts| facts.keys > 0).map(|facts| facts.uptime_seconds).max()?;
+    let age = cluster.backup_age_seconds();
+    let severity = match age.unwrap_or(uptime) / DAY_SECONDS {
+        ..BACKUP_NOTE_DAYS => return None,
+        BACKUP_NOTE_DAYS..BACKUP_WARNING_DAYS => Severity::Note,
+        _ => Severity::Warning,
+    };
+    Some(Finding {
+        severity,
+        cause: Cause::Backup,
+        nodes: Vec::new(),
+        title: "There is no recent backup.".to_owned(),
+        evidence: match age {
+            Some(age) => format!("A member last sent one {} ago.", words::span(age)),
+            None => format!("No member has sent one in at least {}.", words::span(uptime)),
+        },
+        advice: "Save one now, and schedule more with --every.".to_owned(),
+        command: cluster.command("snapshot save \"backup-$(date +%Y%m%d-%H%M%S).db\""),
+    })
+}

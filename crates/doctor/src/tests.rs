@@ -1,0 +1,140 @@
+//! Cases that are hard to cause on demand. `tests/it/doctor.rs` injects the faults into real clusters.
+
+use super::*;
+
+/// A healthy cluster in which node-1 leads.
+fn healthy(size: usize) -> Survey {
+    let member = |i: usize| Member {
+        node_id: format!("node-{i}"),
+        member_id: i.to_string(),
+        peer_url: format!("http://host-{i}:4000"),
+        voter: true,
+        version: Some("1.0.0".to_owned()),
+        round_trip_ms: Some(1.0),
+        ..Member::default()
+    };
+    let facts = |i: usize| Facts {
+        node_id: format!("node-{i}"),
+        member_id: Some(i.to_string()),
+        cluster_id: Some("c".to_owned()),
+        version: "1.0.0".to_owned(),
+        leader_id: Some("node-1".to_owned()),
+        term: 1,
+        members: (1..=size).map(member).collect(),
+        ..Facts::default()
+    };
+    Survey { facts: (1..=size).map(facts).collect(), ..Survey::default() }
+}
+
+fn takes(ms: f64) -> Option<Latency> {
+    Some(Latency { count: 20, ms })
+}
+
+fn found(survey: &Survey) -> Vec<(Cause, String)> {
+    diagnose(survey, &[])
+        .findings
+        .into_iter()
+        .map(|finding| (finding.cause, finding.nodes.join(" ")))
+        .collect()
+}
+
+#[test]
+fn tolerance_counts_the_voters_that_work() {
+    let tolerated = |survey: &Survey| diagnose(survey, &[]).failures_tolerated;
+    assert_eq!([1, 2, 3, 4, 5].map(|size| tolerated(&healthy(size))), [0, 0, 1, 1, 2].map(Some));
+    let mut survey = healthy(5);
+    survey.facts[4].fsync_stalled_ms = 9000;
+    assert_eq!(tolerated(&survey), Some(1));
+    survey.facts[0].members[3].lag_ms = 9000;
+    assert_eq!(tolerated(&survey), Some(0));
+    assert_eq!(tolerated(&Survey::default()), None);
+}
+
+#[test]
+fn slow_disks_are_not_blamed_on_the_network() {
+    let mut survey = healthy(3);
+    survey.facts[0].writes = takes(410.0);
+    for i in [1, 2] {
+        survey.facts[i].fsync = takes(400.0);
+        survey.facts[0].members[i].replication = takes(790.0);
+    }
+    assert_eq!(found(&survey), [(Cause::SlowDisk, "node-2 node-3".to_owned())]);
+    assert_eq!(
+        diagnose(&survey, &[]).findings[0].evidence,
+        "Writes take 410 ms. An fsync takes 400 ms on node-2 and 400 ms on node-3."
+    );
+
+    survey.facts.iter_mut().for_each(|facts| facts.fsync = takes(1.0));
+    assert_eq!(found(&survey), [(Cause::SlowLink, "node-1".to_owned())]);
+}
+
+#[test]
+fn a_single_slow_fsync_is_no_finding() {
+    let mut survey = healthy(3);
+    survey.facts[1].fsync = Some(Latency { count: 1, ms: 900.0 });
+    assert_eq!(found(&survey), []);
+}
+
+#[test]
+fn a_member_is_down_only_if_the_others_miss_it_too() {
+    let mut survey = healthy(3);
+    survey.facts.pop();
+    assert_eq!(found(&survey), [(Cause::NotExamined, "node-3".to_owned())]);
+    assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
+    survey.facts[0].members[2].silent = true;
+    assert_eq!(found(&survey), [(Cause::MemberDown, "node-3".to_owned())]);
+}
+
+#[test]
+fn an_older_member_is_named_and_still_counts() {
+    let mut survey = healthy(3);
+    survey.facts.pop();
+    survey.outdated.push("node-3".to_owned());
+    survey.facts[0].members[2].version = Some("0.3.0".to_owned());
+    assert_eq!(
+        found(&survey),
+        [Cause::Versions, Cause::NotExamined].map(|cause| (cause, "node-3".to_owned()))
+    );
+    assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
+}
+
+#[test]
+fn a_cut_between_followers_is_only_a_warning() {
+    let mut survey = healthy(3);
+    survey.facts[1].members[2].silent = true;
+    let report = diagnose(&survey, &[]);
+    let [finding] = &report.findings[..] else { panic!("{report:?}") };
+    assert_eq!(
+        (finding.severity, finding.title.as_str()),
+        (Severity::Warning, "node-3 is cut off from node-2.")
+    );
+    assert_eq!(finding.command, "ping -c 5 host-2");
+}
+
+#[test]
+fn a_node_of_another_cluster_is_left_out() {
+    let mut survey = healthy(3);
+    let stranger = Facts { cluster_id: Some("other".to_owned()), term: 9, ..healthy(1).facts.remove(0) };
+    survey.facts.extend([stranger, survey.facts[1].clone()]);
+    assert_eq!(found(&survey), [(Cause::NotExamined, "node-1".to_owned())]);
+    assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
+}
+
+#[test]
+fn slow_requests_without_a_known_cause_are_reported() {
+    let mut survey = healthy(3);
+    survey.facts[2].reads = takes(800.0);
+    assert_eq!(found(&survey), [(Cause::SlowRequests, String::new())]);
+
+    // Requests that time out have no latency.
+    (survey.facts[2].reads, survey.facts[2].timeouts) = (None, 7);
+    assert!(diagnose(&survey, &[]).findings[0].evidence.starts_with("7 requests timed out"));
+}
+
+#[test]
+fn a_command_has_the_flags_of_the_client_as_words() {
+    let mut survey = healthy(3);
+    survey.facts[0].fsync = takes(300.0);
+    let report = diagnose(&survey, &["--cacert".to_owned(), "my ca;.crt".to_owned()]);
+    assert_eq!(report.findings[0].command, "bellwether leader move node-2 --cacert 'my ca;.crt'");
+}

@@ -1,0 +1,58 @@
+//! The gauges of `/metrics` that come from the same facts as the findings of `bellwether doctor`.
+
+use std::fmt;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use bellwether_doctor::Facts;
+
+/// A gauge has no series while its value is unknown.
+pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let stalled = Some(facts.fsync_stalled_ms as f64 / 1000.0);
+    let (backup, limit) = (facts.backup_age_seconds, facts.memory_limit_bytes);
+    for (name, help, value) in [
+        ("bellwether_lacks_room", "1 when the disk or the quota is full", Some(facts.lacks_room.into())),
+        (
+            "bellwether_log_stalled_seconds",
+            "How long the disk has left a write of the log unfinished",
+            stalled,
+        ),
+        (
+            "bellwether_backup_age_seconds",
+            "The time since this node last sent a backup",
+            backup.map(|s| s as f64),
+        ),
+        ("bellwether_memory_limit_bytes", "The limit of the container or service", limit.map(|b| b as f64)),
+    ] {
+        let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        value.map_or(Ok(()), |value| ConstGauge::new(value).encode(gauge))?;
+    }
+
+    let mut seconds = |name, help, label, values: &[(&str, f64)]| {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        values.iter().try_for_each(|(of, ms)| {
+            ConstGauge::new(ms / 1000.0).encode(family.encode_family(&[(label, *of)])?)
+        })
+    };
+    let delays = [("core", facts.core_delay_ms), ("serving", facts.serving_delay_ms)];
+    seconds(
+        "bellwether_scheduling_delay_seconds",
+        "The recent wait of a task for its thread",
+        "thread",
+        &delays,
+    )?;
+    let members = facts.members.iter();
+    let times: Vec<_> =
+        members.clone().filter_map(|it| Some((&it.node_id[..], it.replication?.ms))).collect();
+    seconds(
+        "bellwether_replication_seconds",
+        "The recent time until that member acknowledged entries",
+        "member",
+        &times,
+    )?;
+    let lags: Vec<_> = members.map(|it| (&it.node_id[..], it.lag_ms as f64)).collect();
+    let help = "On the leader: the age of the oldest entry that the member lacks, up to about 10 s";
+    seconds("bellwether_follower_lag_seconds", help, "member", &lags)
+}

@@ -1,0 +1,392 @@
+//! `bellwether doctor` in front of real clusters: each test injects one cause, and expects it as the first finding.
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Output};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::support::{
+    Certs, Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, alone, as_user, bellwether, cut,
+    eventually, others, slow, told,
+};
+
+/// The time in which a finding must follow its cause.
+const PROMISED: Duration = Duration::from_secs(15);
+const DAY_MS: u64 = 86_400_000;
+const LAB: (&str, &str) = ("LAB", "true");
+
+/// Runs the command with the first node as its only endpoint, so it has to find the others.
+async fn doctor(cluster: &Cluster, flags: &[&str]) -> Output {
+    let first = (0..cluster.len()).find(|i| cluster.runs(*i)).expect("a running node");
+    let mut words = vec!["doctor".to_owned(), format!("--endpoint={}", cluster.url(first))];
+    words.extend(flags.iter().map(ToString::to_string));
+    let run = move || bellwether(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    tokio::task::spawn_blocking(run).await.expect("no panic")
+}
+
+/// The report, after a check that the exit code agrees with it.
+async fn report(cluster: &Cluster, flags: &[&str]) -> Result<Value, String> {
+    let output = doctor(cluster, &[&["--output", "json"], flags].concat()).await;
+    let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| told(&output))?;
+    assert_eq!(output.status.code(), Some(is_serious(&report).into()), "{report}");
+    Ok(report)
+}
+
+fn is_serious(report: &Value) -> bool {
+    report["findings"][0]["severity"] == "serious"
+}
+
+async fn finds(cluster: &Cluster, severity: &str, cause: &str, nodes: &[usize]) -> Value {
+    finds_with(cluster, &[], severity, cause, nodes).await
+}
+
+/// Waits until this is the first finding, and returns the report. A busy machine may add a real shortage of CPU or
+/// a slow disk for a moment.
+async fn finds_with(
+    cluster: &Cluster,
+    flags: &[&str],
+    severity: &str,
+    cause: &str,
+    nodes: &[usize],
+) -> Value {
+    let mut nodes: Vec<&str> = nodes.iter().map(|i| cluster.name(*i)).collect();
+    nodes.sort_unstable();
+    eventually(PROMISED, || async {
+        sleep(Duration::from_millis(250)).await;
+        let report = report(cluster, flags).await?;
+        let first = &report["findings"][0];
+        let is_it =
+            first["severity"] == severity && first["cause"] == cause && first["nodes"] == json!(nodes);
+        if is_it { Ok(report) } else { Err(format!("{report:#}")) }
+    })
+    .await
+}
+
+/// Pastes the first finding's command into a shell in this directory.
+fn paste(report: &Value, dir: &std::path::Path) -> String {
+    let command = report["findings"][0]["command"].as_str().expect("a command");
+    let script = format!("bellwether() {{ \"$0\" \"$@\"; }}; {command}");
+    let output =
+        Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_bellwether")]).current_dir(dir).output();
+    let output = output.expect("a shell");
+    assert!(output.status.success(), "{command}: {output:?}");
+    told(&output)
+}
+
+/// Clients that write to one node until the set is dropped.
+fn writers(cluster: &Cluster, node: usize, clients: usize, pause_ms: u64) -> JoinSet<()> {
+    let port = cluster.port(node);
+    let write = move |client| async move {
+        loop {
+            let _ = Request::put(format!("/key/load/{client}?forward=true"), "1").send(port).await;
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+    };
+    (0..clients).map(write).collect()
+}
+
+/// A cluster with a laboratory and a little load. Returns the leader and a follower, too.
+async fn busy_lab() -> (Lab, usize, usize, JoinSet<()>) {
+    let lab = Lab::started().await;
+    let leader = lab.cluster.wait_leader().await;
+    let load = writers(&lab.cluster, leader, 2, 50);
+    (lab, leader, others(leader)[0], load)
+}
+
+async fn slow_down_disk(cluster: &Cluster, node: usize, delay_ms: u64) {
+    let fault = json!({"fail": "slow", "delayMs": delay_ms}).to_string();
+    cluster.put(node, "/v1/lab/disk", &fault).await.expect(200);
+}
+
+/// Three nodes, of which the last has another setting.
+async fn with_odd_node(name: &str, value: &str) -> Cluster {
+    let cluster = Cluster::new(3, &[]);
+    cluster.start(0).await;
+    cluster.start(1).await;
+    cluster.start_with(2, &[cluster.env_of(2), vec![(name.to_owned(), value.to_owned())]].concat()).await;
+    cluster.wait_leader().await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_are_down_and_the_lost_quorum() {
+    let cluster = Cluster::started(3, &[]).await;
+    let [first, second] = others(cluster.wait_leader().await);
+    eventually(PATIENCE, || async {
+        let text = told(&doctor(&cluster, &[]).await);
+        if text.contains("3 of 3 voters work, so the cluster survives 1 more failure.") {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    })
+    .await;
+
+    cluster.kill9(first);
+    assert_eq!(finds(&cluster, "serious", "member-down", &[first]).await["failuresTolerated"], 0);
+    cluster.kill9(second);
+    finds(&cluster, "serious", "no-quorum", &[first, second]).await;
+    let text = told(&doctor(&cluster, &[]).await);
+    assert!(text.starts_with("serious: The cluster has no quorum"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_disk() {
+    let (lab, leader, _, _load) = busy_lab().await;
+    slow_down_disk(&lab.cluster, leader, 60_000).await;
+    let report = finds(&lab.cluster, "serious", "hung-disk", &[leader]).await;
+    assert_eq!(report["failuresTolerated"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes ten seconds"]
+async fn slow_disks() {
+    let _alone = alone().await;
+    let (lab, leader, _, _load) = busy_lab().await;
+    for follower in others(leader) {
+        slow_down_disk(&lab.cluster, follower, 400).await;
+    }
+    let report = finds(&lab.cluster, "serious", "slow-disk", &others(leader)).await;
+    let evidence = report["findings"][0]["evidence"].as_str().expect("text");
+    assert!(evidence.starts_with("Writes take ") && evidence.contains("An fsync takes "), "{evidence}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_link() {
+    let (lab, _, follower, _load) = busy_lab().await;
+    lab.spoil_all(follower, cut()).await;
+    assert_eq!(finds(&lab.cluster, "serious", "cut-link", &[follower]).await["failuresTolerated"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes twenty seconds"]
+async fn slow_links() {
+    let _alone = alone().await;
+    let (lab, leader, follower, _load) = busy_lab().await;
+    lab.spoil(leader, follower, slow(1000)).await;
+    finds(&lab.cluster, "serious", "slow-link", &[follower]).await;
+    lab.spoil_all(leader, slow(1000)).await;
+    finds(&lab.cluster, "serious", "slow-link", &[leader]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes ten seconds"]
+async fn a_lagging_member() {
+    let _alone = alone().await;
+    let (lab, leader, follower, _load) = busy_lab().await;
+    // Heartbeats still pass, and no entry is acknowledged whose time could be measured.
+    lab.spoil(leader, follower, slow(60_000)).await;
+    assert_eq!(finds(&lab.cluster, "serious", "lag", &[follower]).await["failuresTolerated"], 0);
+}
+
+/// A CPU limit stops a process for most of each period, and so does this test.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes ten seconds"]
+async fn a_starved_leader_and_the_command_that_avoids_it() {
+    let _alone = alone().await;
+    let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
+    let leader = cluster.wait_leader().await;
+    let _load = writers(&cluster, leader, 2, 50);
+    let throttle = async {
+        loop {
+            cluster.signal(leader, rustix::process::Signal::STOP).expect("it runs");
+            sleep(Duration::from_millis(600)).await;
+            cluster.resume(leader);
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let starved = [leader];
+    let report = tokio::select! {
+        report = finds(&cluster, "serious", "cpu-starved", &starved) => report,
+        never = throttle => never,
+    };
+    cluster.resume(leader);
+    assert!(paste(&report, &cluster.data_dir(0)).contains("leads now"));
+    assert_ne!(cluster.wait_leader().await, leader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes ten seconds"]
+async fn frequent_elections() {
+    let _alone = alone().await;
+    let cluster = Cluster::started(3, &[]).await;
+    for _ in 0..5 {
+        let leader = cluster.wait_leader().await;
+        cluster.pause(leader);
+        cluster.wait_leader_other_than(leader).await;
+        cluster.resume(leader);
+    }
+    finds(&cluster, "warning", "elections", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk() {
+    let cluster = with_odd_node("MIN_FREE_BYTES", &(1_u64 << 60).to_string()).await;
+    let report = finds(&cluster, "serious", "disk-space", &[2]).await;
+    assert!(paste(&report, &cluster.data_dir(0)).contains("total"));
+}
+
+/// The node gets a mount namespace of its own, in which the test writes the limit of its control group. So the
+/// kernel does not enforce that limit.
+#[tokio::test(flavor = "multi_thread")]
+async fn low_memory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (groups, script) = (dir.path().join("groups"), dir.path().join("bellwether"));
+    std::fs::create_dir_all(groups.join("memory")).expect("created");
+    let (place, program) = (groups.display(), env!("CARGO_BIN_EXE_bellwether"));
+    let inside = format!(r#"mount --bind "{place}" /sys/fs/cgroup && exec "{program}" "$@""#);
+    let text = format!(
+        "#!/bin/sh\nPATH=/usr/bin:/bin exec unshare --mount --map-root-user sh -c '{inside}' sh \"$@\"\n"
+    );
+    std::fs::write(&script, text).expect("written");
+    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("changed");
+    if !Command::new("sh").arg(&script).arg("--version").output().expect("a shell").status.success() {
+        return println!("doctor: low_memory is skipped, this user cannot create a mount namespace");
+    }
+
+    let cluster = Cluster::new(1, &[]);
+    cluster.start_version(0, &script).await;
+    cluster.wait_leader().await;
+    let resident = cluster.get(0, "/v1/facts").await.json()["residentBytes"].as_u64().expect("a size");
+    for file in ["memory.max", "memory/memory.limit_in_bytes"] {
+        std::fs::write(groups.join(file), (resident * 9 / 10).to_string()).expect("written");
+    }
+    finds(&cluster, "serious", "memory", &[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiring_certificate() {
+    let cluster = Cluster::new(3, &[LAB]).with_tls(Certs::make(), None);
+    cluster.start_all().await;
+    cluster.wait_leader().await;
+    let ca = format!("--cacert={}", cluster.certs().path("ca.crt").display());
+    // The certificates are valid for a year.
+    for (days, severity) in [(345, "warning"), (362, "serious")] {
+        cluster.put(1, "/v1/lab/clock", &json!({"aheadMs": days * DAY_MS}).to_string()).await.expect(200);
+        let report = finds_with(&cluster, &[&ca], severity, "certificate", &[1]).await;
+        let file = report["findings"][0]["command"].as_str().and_then(|command| command.rsplit(' ').next());
+        assert!(std::path::Path::new(file.expect("a command")).is_file(), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_differing_setting() {
+    let cluster = with_odd_node("HEARTBEAT_MS", "70").await;
+    let report = finds(&cluster, "warning", "settings", &[2]).await;
+    assert_eq!(report["findings"][0]["evidence"], "It is 70 on node-3, but 50 on node-1 and node-2.");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_backup_also_after_a_restart() {
+    let cluster = Cluster::started(1, &[LAB]).await;
+    cluster.ask_until(0, Request::put("/key/a", "1"), 200).await;
+    assert_eq!(cluster.get(0, "/v1/facts").await.json()["backupAgeSeconds"], Value::Null);
+    cluster.get(0, "/v1/snapshot").await.expect(200);
+    eventually(PATIENCE, || async {
+        let length = std::fs::metadata(cluster.data_dir(0).join("last-backup")).map_or(0, |file| file.len());
+        if length > 0 { Ok(()) } else { Err("the time is not recorded".to_owned()) }
+    })
+    .await;
+    cluster.stop(0).await;
+    cluster.start(0).await;
+    cluster.wait_leader().await;
+
+    cluster.put(0, "/v1/lab/clock", &json!({"aheadMs": 9 * DAY_MS}).to_string()).await.expect(200);
+    let old = finds(&cluster, "warning", "backup", &[]).await;
+    paste(&old, tempfile::tempdir().expect("a directory").path());
+    let new = report(&cluster, &[]).await.expect("a report");
+    assert!(!new["findings"].to_string().contains("backup"), "{new}");
+}
+
+/// No report has a serious finding while the whole window of the facts passes.
+async fn stays_calm(cluster: &Cluster) -> Value {
+    let end = Instant::now() + PROMISED;
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        let report = report(cluster, &[]).await.expect("a report");
+        assert!(!is_serious(&report), "{report:#}");
+        if Instant::now() > end {
+            assert!(report["summary"].as_str().is_some_and(|text| text.contains("Writes take")), "{report}");
+            return report;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "keeps the machine busy"]
+async fn load_is_not_serious() {
+    let _alone = alone().await;
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let _load = writers(&cluster, cluster.wait_leader().await, 16, 0);
+    assert_eq!(stays_calm(&cluster).await["failuresTolerated"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes twenty seconds"]
+async fn distance_is_explained_but_not_serious() {
+    let _alone = alone().await;
+    let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };
+    let Detoured { cluster, .. } = &Detoured::start(Cluster::new(3, &[]), far, Some(3000)).await;
+    let _load = writers(cluster, cluster.wait_leader().await, 4, 20);
+    stays_calm(cluster).await;
+    eventually(PATIENCE, || async {
+        let text = told(&doctor(cluster, &[]).await);
+        if text.contains("note: The network from") { Ok(()) } else { Err(text) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_is_needed_and_works_without_a_quorum() {
+    let cluster = Cluster::new(3, &[]).with_tls(Certs::make(), None);
+    cluster.start_all().await;
+    let leader = cluster.wait_leader().await;
+    for (path, body) in [
+        ("user/add", json!({"name": "root", "password": "root"})),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("user/add", json!({"name": "alice", "password": "alice"})),
+        ("enable", json!({})),
+    ] {
+        cluster.post(leader, &format!("/v3/auth/{path}"), &body.to_string()).await.expect(200);
+    }
+    for i in 0..3 {
+        cluster.ask_until(i, Request::get("/v1/facts"), 401).await;
+    }
+    let ca = format!("--cacert={}", cluster.certs().path("ca.crt").display());
+    let refused = doctor(&cluster, &[&ca]).await;
+    assert_eq!((refused.status.code(), &refused.stdout[..]), (Some(7), &b""[..]), "{refused:?}");
+
+    let secret = cluster.certs().dir().display().to_string();
+    for (user, sees) in [("alice", false), ("root", true)] {
+        let facts = cluster.ask(leader, as_user(Request::get("/v1/facts"), user)).await.expect(200).text();
+        assert_eq!(facts.contains(&secret), sees, "{user}: {facts}");
+    }
+
+    let password = cluster.certs().path("password");
+    std::fs::write(&password, "alice").expect("written");
+    let flags = [&ca, "--user=alice", &format!("--password-file={}", password.display())];
+    others(leader).into_iter().for_each(|follower| cluster.kill9(follower));
+    finds_with(&cluster, &flags, "serious", "no-quorum", &others(leader)).await;
+}
+
+/// The page gets its findings in this way.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_gives_the_same_diagnosis_as_the_command() {
+    let cluster = with_odd_node("ACK", "all").await;
+    let by_command = finds(&cluster, "warning", "settings", &[2]).await;
+    let mut facts = Vec::new();
+    for i in 0..3 {
+        facts.push(cluster.get(i, "/v1/facts").await.expect(200).json());
+    }
+    let survey = json!({"facts": facts, "endpoint": cluster.url(0)}).to_string();
+    let by_node = cluster.post(1, "/v1/diagnosis", &survey).await.expect(200).json();
+    assert!(
+        by_node["findings"].as_array().expect("a list").contains(&by_command["findings"][0]),
+        "{by_node}"
+    );
+    cluster.post(1, "/v1/diagnosis", r#"{"facts":1}"#).await.expect(400);
+}
