@@ -4,6 +4,7 @@ import { isReached, members } from "./cluster.js";
 import { makeCharts } from "./charts.js";
 import { el, setAttribute, setText, svg } from "./dom.js";
 import { makeElections } from "./elections.js";
+import { makeFindings } from "./findings.js";
 import { makeLog } from "./log.js";
 import { CROWN } from "./ring.js";
 import { makeStory } from "./story.js";
@@ -20,7 +21,7 @@ export function makeClusterScreen(section, ring) {
   const ringPlace = el("div", { class: "ring-place" });
 
   section.append(
-    heading.element,
+    el("div", { class: "columns" }, heading.element, makeFindings()),
     el(
       "div",
       { class: "columns" },

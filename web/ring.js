@@ -4,7 +4,7 @@
 
 import { makeCities } from "./cities.js";
 import { isReached, leader, member, members, on, roleOf } from "./cluster.js";
-import { el, setAttribute, setText, svg, reconcile } from "./dom.js";
+import { el, millis, setAttribute, setText, svg, reconcile } from "./dom.js";
 import { makeMenus } from "./menu.js";
 import { beginWait, waitOf } from "./timers.js";
 import { makeTraffic } from "./traffic.js";
@@ -25,7 +25,9 @@ export function makeRing() {
   const links = svg("g", { class: "links" });
   const dots = svg("g", { class: "dots", "aria-hidden": "true" });
   const circles = svg("g");
-  const picture = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", class: "ring" }, links, dots, circles);
+  const times = svg("g");
+  const layers = [links, dots, times, circles];
+  const picture = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", class: "ring" }, layers);
   const traffic = makeTraffic(dots, (name) => places.get(name));
   const menus = makeMenus();
   const cities = makeCities(CROWN);
@@ -66,6 +68,15 @@ export function makeRing() {
       makeLink,
       (line, pair) => updateLink(line, pair, places, ring.isCut(pair.from.name, pair.to.name)),
     );
+    // With more members, only the leader's links have room for a label.
+    const labelled = lines().filter(({ from, to }) => all.length <= 3 || [from, to].includes(leader()?.name));
+    reconcile(
+      times,
+      labelled,
+      ({ from, to }) => `${from}\n${to}`,
+      () => svg("text", { class: "aside round-trip" }),
+      updateRoundTrip,
+    );
     menus.update(all, ring.buttonsOf, (name) => {
       const { x, y, size } = places.get(name);
       return { x: x / WIDTH, y: y / HEIGHT, size: (2 * size) / WIDTH };
@@ -88,7 +99,11 @@ export function makeRing() {
     frames,
     cities.table,
     traffic.legend,
-    el("p", { class: "quiet" }, "A ring around a member runs out while it hears no leader. Then it asks for votes."),
+    el(
+      "p",
+      { class: "quiet" },
+      "A ring around a member runs out while it hears no leader. Then it asks for votes. Links show their round trip.",
+    ),
   );
   /** Shows the second cluster of the laboratory beside this one, or removes it if `other` is null. */
   const showOtherCluster = (other) => {
@@ -216,6 +231,18 @@ function updateLink(line, { from, to }, places, isCut) {
   setAttribute(line, "d", isCut ? `${way}M${x - bar * dy} ${y + bar * dx}L${x + bar * dy} ${y - bar * dx}` : way);
   const state = isReached(from) ? (misses(from.says, to.name) ? "broken" : "fine") : "unknown";
   setAttribute(line, "class", isCut ? "broken cut" : state);
+}
+
+/** The label is beside the middle of the link, on the side away from the middle of the picture. */
+function updateRoundTrip(label, { from, to, start, end }) {
+  const measured = (one, other) =>
+    isReached(member(one)) ? member(one).says.members.find(({ nodeId }) => nodeId === other)?.roundTripMs : null;
+  const time = measured(from, to) ?? measured(to, from) ?? null;
+  const [x, y] = [(start.x + end.x) / 2, (start.y + end.y) / 2];
+  const angle = Math.atan2(y - HEIGHT / 2, x - WIDTH / 2) || Math.PI / 2;
+  setAttribute(label, "x", x + 52 * Math.cos(angle));
+  setAttribute(label, "y", y + 30 * Math.sin(angle));
+  setText(label, time === null ? "" : millis(time));
 }
 
 /**

@@ -42,7 +42,7 @@ def test_shows_the_leader_and_what_each_member_says(page, plain):
 
 def test_shows_writes_as_they_happen(page, plain):
     page.goto(plain.url)
-    writes = page.locator("figure", has_text="Writes per second").locator("b")
+    writes = page.locator("figure", has_text="Requests per second").locator(".writes b")
     expect(writes).to_have_text("0")
     plain.run("bench", "put", "--rate", "50", "--keys", "5", "--clients", "2", "--duration", "2s", "--warmup", "1ms")
     expect(writes).to_have_text(re.compile("[1-9]"))
@@ -82,3 +82,46 @@ def test_a_ring_runs_out_while_a_member_hears_no_leader(page, cluster):
     choose(page, max(name for name in cluster.states() if name != leader), "Pause")
     choose(page, leader, "Pause")
     expect(page.locator(".timer.due").first).to_be_visible()
+
+
+def test_links_show_their_round_trip(page, plain):
+    page.goto(plain.url)
+    expect(page.locator(".round-trip")).to_have_text([re.compile(r"^[\d.]+ ms$")] * 3)
+
+
+def test_the_headline_names_a_slow_link(page, cluster):
+    page.goto(cluster.url)
+    findings = page.locator(".findings")
+    expect(findings).to_contain_text("survives 1 more failure")
+    leader, follower = cluster.leader(), cluster.follower()
+    delay = {"send": {"delayMs": 1000}}
+    assert cluster.ask("PUT", f"/v1/lab/network/{follower}", delay, node=int(leader[-1]))[0] == 200
+
+    def is_named():
+        cluster.put("slow", 1)
+        return f"Serious: The network from {leader} to {follower} is slow." in findings.inner_text()
+
+    eventually(is_named)
+    findings.locator("summary").click()
+    expect(findings.locator("code").first).to_have_text("ping -c 5 127.0.0.1")
+
+
+def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
+    page.goto(plain.url)
+    revision = plain.put("read", 1)
+
+    def shows(series, path):
+        plain.ask("GET", path)
+        return re.search("[1-9]", page.locator(f".value.{series} b").inner_text())
+
+    eventually(lambda: shows("reads", "/key/read"))
+    for series in ["errors", "timeouts"]:
+        eventually(lambda series=series: shows(series, f"/key/read?min_revision={revision + 1000}&timeout=50"))
+
+    # No request has failed since, so only old samples can give this chart a scale.
+    top = page.locator("figure", has_text="Failures per second").locator(".top")
+    expect(page.locator(".value.errors b")).to_have_text("0")
+    scale = top.inner_text()
+    page.reload()
+    expect(top).to_have_text(scale)
+    assert scale
