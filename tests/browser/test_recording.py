@@ -118,6 +118,8 @@ def test_the_member_that_served_the_page_may_have_died(page, cluster):
 
 def play_file(page, file, said=""):
     """Without a cluster, and without a word to anybody."""
+    # The live page asks the members for their facts until it is left.
+    page.goto("about:blank")
     asked = []
     page.on("request", lambda request: asked.append(request.url))
     page.goto(file.as_uri())

@@ -39,7 +39,10 @@ def test_the_queries_of_the_dashboard_are_valid(tmp_path: Path) -> None:
         # A node that starts reports term 0 for a moment.
         ({"bellwether_term": "70+0x11 0 70+0x7"}, None),
         ({"bellwether_term": "1+1x20"}, "BellwetherFrequentElections"),
-        ({"process_resident_memory_bytes": "90+0x20", "bellwether_memory_limit_bytes": "100+0x20"}, "BellwetherMemoryLow"),
+        (
+            {"process_resident_memory_bytes": "90+0x20", "bellwether_memory_limit_bytes": "100+0x20"},
+            "BellwetherMemoryLow",
+        ),
     ],
 )
 def test_an_alert_fires_only_for_its_cause(tmp_path: Path, series: dict[str, str], firing: str | None) -> None:

@@ -80,6 +80,16 @@ async fn versions(cluster: &Cluster) -> Vec<String> {
     members.iter().map(|member| member["version"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
+/// The command starts at the last member, which is upgraded last.
+async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
+    eventually(PATIENCE, || async {
+        let text = told(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
+        let is_right = text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");
+        if is_right { Ok(()) } else { Err(text) }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tests/upgrade/run builds the version before"]
 async fn a_cluster_is_upgraded_and_taken_back_under_load() {
@@ -97,6 +107,7 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
         cluster.wait_exit(i).await;
         cluster.start(i).await;
         cluster.wait_leader().await;
+        doctor_names_the_older_members(&cluster, 2 - i).await;
     }
     workload.wait_progress(50).await;
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
