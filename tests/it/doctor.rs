@@ -10,12 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Certs, Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, alone, as_user, bellwether, cut,
-    eventually, others, slow, told,
+    Certs, Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, Session, alone, as_user, bellwether,
+    cut, eventually, others, slow, told,
 };
 
 /// The time in which a finding must follow its cause.
 const PROMISED: Duration = Duration::from_secs(15);
+/// Stands for every severity.
+const ANY: &str = "";
 const DAY_MS: u64 = 86_400_000;
 const LAB: (&str, &str) = ("LAB", "true");
 
@@ -59,8 +61,9 @@ async fn finds_with(
         sleep(Duration::from_millis(250)).await;
         let report = report(cluster, flags).await?;
         let first = &report["findings"][0];
-        let is_it =
-            first["severity"] == severity && first["cause"] == cause && first["nodes"] == json!(nodes);
+        let is_it = (severity == ANY || first["severity"] == severity)
+            && first["cause"] == cause
+            && first["nodes"] == json!(nodes);
         if is_it { Ok(report) } else { Err(format!("{report:#}")) }
     })
     .await
@@ -224,6 +227,25 @@ async fn frequent_elections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "keeps the machine busy"]
+async fn a_heavy_client() {
+    let _alone = alone().await;
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let leader = cluster.wait_leader().await;
+    cluster.put(leader, "/key/polled/a", "1").await.expect(200);
+    let port = cluster.port(others(leader)[0]);
+    let poll = |_| async move {
+        let mut connection = Session::open(port, None).await.expect("it listens");
+        while connection.send(Request::get("/key/polled/a")).await.is_ok() {}
+    };
+    let _load: JoinSet<()> = (0..8).map(poll).collect();
+    // The severity depends on the CPU time that the machine has left.
+    let report = finds(&cluster, ANY, "heavy-client", &others(leader)[..1]).await;
+    assert_eq!(report["findings"][0]["title"], "The client 127.0.0.1 causes most of the load.");
+    assert!(paste(&report, &cluster.data_dir(0)).contains("polled/"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk() {
     let cluster = with_odd_node("MIN_FREE_BYTES", &(1_u64 << 60).to_string()).await;
     let report = finds(&cluster, "serious", "disk-space", &[2]).await;
@@ -360,10 +382,12 @@ async fn a_login_is_needed_and_works_without_a_quorum() {
     let refused = doctor(&cluster, &[&ca]).await;
     assert_eq!((refused.status.code(), &refused.stdout[..]), (Some(7), &b""[..]), "{refused:?}");
 
+    cluster.ask(leader, as_user(Request::put("/key/a", "1"), "root")).await.expect(200);
     let secret = cluster.certs().dir().display().to_string();
     for (user, sees) in [("alice", false), ("root", true)] {
         let facts = cluster.ask(leader, as_user(Request::get("/v1/facts"), user)).await.expect(200).text();
         assert_eq!(facts.contains(&secret), sees, "{user}: {facts}");
+        assert_eq!(facts.contains(r#""address":"127.0.0.1""#), sees, "{user}: {facts}");
     }
 
     let password = cluster.certs().path("password");

@@ -84,7 +84,8 @@ async fn versions(cluster: &Cluster) -> Vec<String> {
 async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
     eventually(PATIENCE, || async {
         let text = told(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
-        let is_right = text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");
+        let is_right =
+            text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");
         if is_right { Ok(()) } else { Err(text) }
     })
     .await;

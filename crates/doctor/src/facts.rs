@@ -49,6 +49,9 @@ pub struct Facts {
     pub reads: Option<Latency>,
     /// Requests that have timed out in the last ten seconds.
     pub timeouts: u64,
+    /// The load of the last ten seconds, and the client with the most requests. Only the role root gets them.
+    pub requests_per_second: f64,
+    pub busiest_client: Option<Client>,
     /// Synced writes to the log.
     pub fsync: Option<Latency>,
     /// The time for which the disk has finished no write of the log, although it has one to do.
@@ -114,6 +117,14 @@ pub struct Certificate {
     pub file: String,
     /// Negative once the first certificate in the file has expired.
     pub expires_in_seconds: i64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Client {
+    pub address: String,
+    pub user: Option<String>,
+    pub requests_per_second: f64,
 }
 
 impl Facts {

@@ -23,7 +23,7 @@ mod words;
 use std::cmp::Reverse;
 
 use cluster::Cluster;
-pub use facts::{Certificate, Facts, Latency, Member, Survey, Unanswered};
+pub use facts::{Certificate, Client, Facts, Latency, Member, Survey, Unanswered};
 pub use report::{Cause, Finding, Report, Severity};
 
 /// `flags` are those that a suggested `bellwether` command needs to reach the cluster, such as `--endpoint` and its

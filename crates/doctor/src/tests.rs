@@ -138,3 +138,21 @@ fn a_command_has_the_flags_of_the_client_as_words() {
     let report = diagnose(&survey, &["--cacert".to_owned(), "my ca;.crt".to_owned()]);
     assert_eq!(report.findings[0].command, "bellwether leader move node-2 --cacert 'my ca;.crt'");
 }
+
+#[test]
+fn a_client_is_heavy_by_its_share_of_all_nodes_and_serious_by_its_effect() {
+    let mut survey = healthy(3);
+    for facts in &mut survey.facts {
+        facts.requests_per_second = 400.0;
+        facts.busiest_client =
+            Some(Client { address: facts.node_id.clone(), user: None, requests_per_second: 400.0 });
+    }
+    assert_eq!(found(&survey), []);
+
+    survey.facts[1].busiest_client = survey.facts[0].busiest_client.clone();
+    assert_eq!(found(&survey), [(Cause::HeavyClient, "node-1 node-2".to_owned())]);
+    assert_eq!(diagnose(&survey, &[]).findings[0].severity, Severity::Note);
+    survey.facts[1].serving_delay_ms = 300.0;
+    let worst = &diagnose(&survey, &[]).findings[0];
+    assert_eq!((worst.cause, worst.severity), (Cause::HeavyClient, Severity::Serious));
+}

@@ -1,6 +1,7 @@
 //! One function for each cause. Each reads the [`Cluster`] and returns its findings.
 
 mod availability;
+mod clients;
 pub mod disk;
 pub mod lag;
 mod network;
@@ -22,6 +23,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(availability::alarms(cluster));
     findings.extend(availability::elections(cluster));
     findings.extend(availability::not_examined(cluster));
+    findings.extend(clients::heavy(cluster));
     findings.extend(disk::hung(cluster));
     findings.extend(disk::slow(cluster));
     findings.extend(disk::space(cluster));
@@ -89,6 +91,6 @@ fn slow_requests(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding>
         evidence: words::sentences([cluster.symptoms(), reads, unexplained]),
         advice: "Look for large requests, short timeouts, or more requests than the cluster can serve."
             .to_owned(),
-        command: cluster.command("status --watch"),
+        command: cluster.command("top"),
     })
 }

@@ -3,7 +3,7 @@
 use super::{avoid_or, grade};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
-use crate::report::{Cause, Finding};
+use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
 /// The wait for a thread. It is about a millisecond on an idle machine. The default heartbeat interval is 50 ms,
@@ -22,9 +22,13 @@ pub fn delay_ms(facts: &Facts) -> f64 {
     facts.core_delay_ms.max(facts.serving_delay_ms)
 }
 
+pub fn starvation(facts: &Facts) -> Option<Severity> {
+    grade(delay_ms(facts), DELAY_MS)
+}
+
 pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let severity = grade(delay_ms(facts), DELAY_MS)?;
+        let severity = starvation(facts)?;
         let nodes = vec![facts.node_id.clone()];
         let (core, serving) = (words::time(facts.core_delay_ms), words::time(facts.serving_delay_ms));
         let waits = format!("Consensus waits {core} for its thread, and requests wait {serving} for theirs.");

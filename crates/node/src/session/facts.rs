@@ -10,10 +10,10 @@ use std::time::Duration;
 use bellwether_base::env::process;
 use bellwether_base::error::Result;
 use bellwether_base::types::Role;
-use bellwether_doctor::{Certificate, Facts, Member};
+use bellwether_doctor::{Certificate, Client, Facts, Member};
 use bellwether_raft::view::{MemberView, View};
 
-use super::{Session, Status};
+use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
 use crate::membership::changes::MemberStatus;
 
@@ -25,7 +25,18 @@ impl Session {
     /// With authentication on, the caller must have logged in.
     pub fn facts(&self) -> Result<Facts> {
         self.require_login()?;
-        Ok(Facts { certificates: self.certificates(), ..self.measurements() })
+        let mut facts = Facts { certificates: self.certificates(), ..self.measurements() };
+        // A caller who may not see the clients still gets the other facts.
+        if let Ok(Busiest { window, total, clients, .. }) = self.busiest() {
+            let rate = |load: Load| load.requests() as f64 / window.as_secs_f64();
+            facts.requests_per_second = rate(total);
+            facts.busiest_client = clients.into_iter().next().map(|client| Client {
+                address: client.address.to_string(),
+                user: client.user,
+                requests_per_second: rate(client.load),
+            });
+        }
+        Ok(facts)
     }
 
     /// The facts that need no permission of their own, like [`Session::status`].

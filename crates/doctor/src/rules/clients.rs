@@ -1,0 +1,40 @@
+//! A client that causes most of a high load.
+
+use std::collections::BTreeMap;
+
+use super::process;
+use crate::cluster::Cluster;
+use crate::report::{Cause, Finding, Severity};
+use crate::words;
+
+/// The requests per second below which no client is worth a look, whatever its share.
+const HEAVY_PER_SECOND: f64 = 200.0;
+
+/// Many clusters serve a single application, so this is only a note unless one of its nodes is short of CPU time.
+pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
+    let mut clients = BTreeMap::new();
+    for facts in &cluster.nodes {
+        let Some(client) = &facts.busiest_client else { continue };
+        let (rate, nodes) = clients.entry((&client.address, &client.user)).or_insert((0.0, Vec::new()));
+        *rate += client.requests_per_second;
+        nodes.push(*facts);
+    }
+    let ((address, user), (rate, nodes)) =
+        clients.into_iter().max_by(|(_, a), (_, b)| f64::total_cmp(&a.0, &b.0))?;
+    let total: f64 = cluster.nodes.iter().map(|facts| facts.requests_per_second).sum();
+    if rate < HEAVY_PER_SECOND || rate * 2.0 <= total {
+        return None;
+    }
+
+    let client = user.as_ref().map_or_else(|| address.clone(), |user| format!("{user} at {address}"));
+    let share = format!("It sends {rate:.0} of {total:.0} requests per second.");
+    Some(Finding {
+        severity: nodes.iter().filter_map(|facts| process::starvation(facts)).max().unwrap_or(Severity::Note),
+        cause: Cause::HeavyClient,
+        nodes: nodes.iter().map(|facts| facts.node_id.clone()).collect(),
+        title: format!("The client {client} causes most of the load."),
+        evidence: words::sentences([cluster.symptoms(), Some(share)]),
+        advice: "See which keys it uses. A client that polls should watch instead.".to_owned(),
+        command: cluster.command("top"),
+    })
+}
