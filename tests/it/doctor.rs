@@ -46,8 +46,8 @@ async fn finds(cluster: &Cluster, severity: &str, cause: &str, nodes: &[usize]) 
     finds_with(cluster, &[], severity, cause, nodes).await
 }
 
-/// Waits until this is the first finding, and returns the report. A busy machine may add a real shortage of CPU or
-/// a slow disk for a moment.
+/// Waits until this is the first finding, and returns the report. Other tests may really slow the machine down, so
+/// the warnings and notes about that are left out.
 async fn finds_with(
     cluster: &Cluster,
     flags: &[&str],
@@ -59,7 +59,12 @@ async fn finds_with(
     nodes.sort_unstable();
     eventually(PROMISED, || async {
         sleep(Duration::from_millis(250)).await;
-        let report = report(cluster, flags).await?;
+        let mut report = report(cluster, flags).await?;
+        report["findings"].as_array_mut().expect("a list").retain(|finding| {
+            let is_of_machine =
+                ["cpu-starved", "slow-disk", "slow-link"].iter().any(|it| finding["cause"] == *it);
+            !is_of_machine || finding["severity"] == "serious"
+        });
         let first = &report["findings"][0];
         let is_it = (severity == ANY || first["severity"] == severity)
             && first["cause"] == cause
@@ -94,7 +99,7 @@ fn writers(cluster: &Cluster, node: usize, clients: usize, pause_ms: u64) -> Joi
 
 /// A cluster with a laboratory and a little load. Returns the leader and a follower, too.
 async fn busy_lab() -> (Lab, usize, usize, JoinSet<()>) {
-    let lab = Lab::started().await;
+    let lab = Lab::started_with(&[PATIENT]).await;
     let leader = lab.cluster.wait_leader().await;
     let load = writers(&lab.cluster, leader, 2, 50);
     (lab, leader, others(leader)[0], load)

@@ -156,3 +156,12 @@ fn a_client_is_heavy_by_its_share_of_all_nodes_and_serious_by_its_effect() {
     let worst = &diagnose(&survey, &[]).findings[0];
     assert_eq!((worst.cause, worst.severity), (Cause::HeavyClient, Severity::Serious));
 }
+
+#[test]
+fn a_starved_node_is_not_proposed_as_the_leader() {
+    let mut survey = healthy(3);
+    survey.facts[..2].iter_mut().for_each(|facts| facts.core_delay_ms = 90.0);
+    assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether leader move node-3");
+    survey.facts[2].core_delay_ms = 90.0;
+    assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether status --watch");
+}

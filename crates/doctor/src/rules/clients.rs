@@ -8,7 +8,7 @@ use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
 /// The requests per second below which no client is worth a look, whatever its share.
-const HEAVY_PER_SECOND: f64 = 200.0;
+const HEAVY_PER_SECOND: f64 = 100.0;
 
 /// Many clusters serve a single application, so this is only a note unless one of its nodes is short of CPU time.
 pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {

@@ -9,7 +9,7 @@ pub mod process;
 mod upkeep;
 
 use crate::cluster::Cluster;
-use crate::facts::Facts;
+use crate::facts::{Facts, Member};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
@@ -59,7 +59,9 @@ fn avoid_or(cluster: &Cluster<'_>, slow: &[String], advice: &str, command: &str)
     // With `highest-id`, the leadership would return.
     let may_move = |leader: &&Facts| leader.settings.get("ELECTION").is_none_or(|it| it != "highest-id");
     let leader = cluster.leader.filter(|leader| slow.contains(&leader.node_id)).filter(may_move);
-    let mut others = cluster.members.iter().filter(|member| !slow.contains(&member.node_id));
+    let has_time =
+        |member: &&Member| cluster.facts_of(member).is_some_and(|facts| process::starvation(facts).is_none());
+    let mut others = cluster.members.iter().filter(|member| !slow.contains(&member.node_id)).filter(has_time);
     match leader.and(others.find(|member| member.voter && cluster.works(member))) {
         Some(other) => (
             format!("{advice} Until then, let {} lead.", other.node_id),

@@ -9,7 +9,7 @@ use crate::words;
 /// A link of this latency gets a note, because it explains slow writes, although the distance may be intended.
 const DISTANT_MS: f64 = 100.0;
 /// The longest round trip between two data centres is about 300 ms, so more than that is congestion or loss.
-const LINK_MS: [f64; 2] = [350.0, 700.0];
+const LINK_MS: [f64; 2] = [350.0, 500.0];
 
 /// A command that measures the way to the member.
 fn ping(member: &Member) -> String {
