@@ -258,7 +258,8 @@ mod tests {
     #[test]
     fn no_schema_is_a_boolean() {
         fn check(value: &Value, path: &str) {
-            let is_flag = ["/required", "/additionalProperties"].iter().any(|flag| path.ends_with(flag));
+            let is_flag =
+                ["/required", "/additionalProperties", "/default"].iter().any(|flag| path.ends_with(flag));
             match value {
                 Value::Bool(_) => assert!(is_flag, "{path}"),
                 Value::Object(fields) => {
