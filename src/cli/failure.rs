@@ -108,6 +108,11 @@ impl From<Error> for Failure {
                     "set the CA of the nodes with --cacert, and your own certificate with --cert and --key";
                 (Exit::Error, Some(hint))
             }
+            // This is what rustls calls a reply in plaintext.
+            Error::Unreachable { why } if why.contains("InvalidContentType") => (
+                Exit::Error,
+                Some("the node does not use TLS; write its endpoint with http:// instead of https://"),
+            ),
             Error::Unreachable { .. } => {
                 let hint = "start a cluster with `bellwether up`, or name its nodes with --endpoint";
                 (Exit::Error, Some(hint))

@@ -53,6 +53,13 @@ async fn who_speaks_the_wrong_language_is_told_so() {
     let told = client.hear_end().await;
     assert_eq!((told.status(), told.closed), (Some(400), true));
     assert!(told.text().contains("http://"), "{}", told.text());
+
+    let endpoint = format!("https://127.0.0.1:{}", plain.port(0));
+    for command in [&["get", "a"][..], &["put", "a", "1"], &["status"], &["member", "list"]] {
+        let flags = ["--endpoint", &endpoint, "--insecure-skip-tls-verify"];
+        let said = crate::support::told(&crate::support::bellwether(&[command, &flags].concat()));
+        assert!(said.contains("hint: the node does not use TLS"), "{command:?}: {said}");
+    }
 }
 
 /// Sends a request with this certificate. An error means that the connection was refused.
