@@ -21,6 +21,8 @@ def test_nothing_offers_to_break_it(page, plain):
 @pytest.fixture
 def elsewhere(tmp_path):
     """The address of an empty page that has nothing to do with the cluster."""
+    # Otherwise the browser asks for /favicon.ico, and reports the 404 whenever it arrives before the test ends.
+    (tmp_path / "index.html").write_text('<link rel="icon" href="data:,">')
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=tmp_path)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
