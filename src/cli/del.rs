@@ -83,17 +83,19 @@ impl Del {
 async fn confirm(client: &Client, range: &KeyRange) -> Result<(), Failure> {
     let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
     let keys = ls::count(client, range, &options).await?;
-    if keys == 0 {
+    if keys == 0 || agrees(&format!("Delete {}?", output::keys(keys))).await? {
         return Ok(());
     }
-    output::note(format_args!("Delete {}? [y/N]", output::keys(keys)));
+    Err(Failure::error("nothing was deleted"))
+}
+
+/// Asks the user a question on the terminal.
+pub async fn agrees(question: &str) -> Result<bool, Failure> {
+    output::note(format_args!("{question} [y/N]"));
     // On a thread of its own, so that Ctrl-C can interrupt it.
     let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
     let answer = answer.map_err(Failure::error)?.map_err(Failure::error)?.unwrap_or_default();
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::error("nothing was deleted")),
-    }
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 fn shown(deleted: &Deleted, json: bool) -> String {

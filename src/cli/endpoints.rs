@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
+use super::at::AtArgs;
 use super::command::Signals;
 use super::context::{Context, Logins, nodes_of_up};
 use super::{Exit, Failure, complete, users};
@@ -181,8 +182,11 @@ pub struct ReadArgs {
     min_revision: Option<u64>,
 
     /// Read the state at this revision, as far back as the history goes
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "at")]
     revision: Option<u64>,
+
+    #[command(flatten)]
+    at: AtArgs,
 
     /// How long to wait for the reply, such as 500ms or 5s
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
@@ -190,14 +194,15 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn options(&self) -> ReadOptions {
-        ReadOptions {
+    pub async fn options(&self, client: &Client) -> Result<ReadOptions, Failure> {
+        let options = ReadOptions {
             linearizable: self.linearizable,
             min_revision: self.min_revision,
             revision: self.revision,
             timeout: self.timeout,
             ..ReadOptions::default()
-        }
+        };
+        self.at.apply(client, options).await
     }
 }
 

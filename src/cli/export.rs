@@ -8,6 +8,7 @@ use bellwether_client::{Client, Key, KeyRange, ReadOptions};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
+use super::at::AtArgs;
 use super::endpoints::{self, Call, Endpoints};
 use super::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
 use super::output::shell;
@@ -51,6 +52,9 @@ pub struct Export {
     flat: bool,
 
     #[command(flatten)]
+    at: AtArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -67,6 +71,7 @@ impl Export {
 
     async fn export(&self, client: &Client) -> Result<(), Failure> {
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let options = self.at.apply(client, options).await?;
         let mut pages = client.pages(&KeyRange::prefix(&self.prefix), &options).with_rows(PAGE_ROWS);
         let mut out = Out::open(self.file.as_deref())?;
         let (mut writer, mut text) = (Writer::new(self.format(), self.flat), String::new());

@@ -13,6 +13,7 @@ use super::{Failure, complete};
 const EXAMPLES: &str = "\
 Examples:
   bellwether get config/ --prefix           print all keys below config/ with their values
+  bellwether get name --at '1 hour ago'     print an earlier value
   name=$(bellwether get name --raw)         use a text in a script, without its quotes";
 
 #[derive(Debug, clap::Args)]
@@ -45,12 +46,12 @@ impl Get {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let format = if self.raw { Format::Raw } else { self.format.format() };
-        let options = ReadOptions { raw: format == Format::Raw, ..self.read.options() };
-        if self.prefix {
-            let pages = client.pages(&KeyRange::prefix(&self.key), &options).with_rows(PAGE_ROWS);
-            return endpoints::run(Call::Read, print_all(&client, pages, format));
-        }
         endpoints::run(Call::Read, async {
+            let options = ReadOptions { raw: format == Format::Raw, ..self.read.options(&client).await? };
+            if self.prefix {
+                let pages = client.pages(&KeyRange::prefix(&self.key), &options).with_rows(PAGE_ROWS);
+                return print_all(&client, pages, format).await;
+            }
             let entry =
                 client.get(&self.key, &options).await?.ok_or_else(|| Failure::key_not_found(&self.key))?;
             output::bytes(&shown(&self.key, &entry, format))?;

@@ -52,12 +52,13 @@ pub struct Ls {
 impl Ls {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let (range, options) = (KeyRange::prefix(&self.prefix), self.read.options());
-        if self.count {
-            let counting = async { Ok(count(&client, &range, &options).await?) };
-            return output::line(endpoints::run(Call::Read, counting)?);
-        }
-        endpoints::run(Call::Read, self.print(&client, &range, &options))
+        endpoints::run(Call::Read, async {
+            let (range, options) = (KeyRange::prefix(&self.prefix), self.read.options(&client).await?);
+            if self.count {
+                return output::line(count(&client, &range, &options).await?);
+            }
+            self.print(&client, &range, &options).await
+        })
     }
 
     async fn print(&self, client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<(), Failure> {

@@ -6,6 +6,7 @@
 //! `node` talks to a running `up`. `bench` uses `bellwether_load`. No subcommand decides anything about
 //! replication.
 
+mod at;
 mod bench;
 mod certs;
 mod command;
@@ -114,7 +115,7 @@ enum Command {
     Txn(txn::Txn),
     /// Show the versions of a key, and what each of them changed
     History(history::History),
-    /// Give a key the value of an earlier revision
+    /// Give a key, or all keys with a prefix, the value of an earlier time
     Revert(revert::Revert),
     /// Print changes as they happen, or run a command for each
     Watch(watch::Watch),

@@ -51,6 +51,7 @@ mod put_back;
 mod quota;
 mod released;
 mod restart;
+mod revert;
 mod settings;
 mod state_check;
 mod support;

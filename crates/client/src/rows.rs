@@ -141,7 +141,7 @@ impl Row<'_> {
     }
 }
 
-fn key(text: String, encoding: Option<Encoding>) -> Result<Key, String> {
+pub(crate) fn key(text: String, encoding: Option<Encoding>) -> Result<Key, String> {
     match encoding {
         None | Some(Encoding::Text) => Ok(Key::from(text)),
         Some(Encoding::Base64) => decode(&text).map(Key::from),

@@ -89,6 +89,6 @@ impl<'a> VersionRow<'a> {
     }
 }
 
-fn time(ms: u64) -> String {
+pub fn time(ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
 }

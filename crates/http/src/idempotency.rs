@@ -1,7 +1,7 @@
 //! `Idempotency-Key`: a client that got no answer can repeat its write with the same key. The write takes effect
 //! once, and the repetition gets the first answer.
 //!
-//! Requests that change no data have no key. Renewals ignore it: to renew a lease twice is harmless.
+//! Requests that change no data have no key. Renewals and reverts ignore it: to repeat them is harmless.
 
 use std::borrow::Cow;
 

@@ -28,7 +28,7 @@ pub struct KeysHead {
 pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::Keys.query())?;
     let (range, limit) = (range::of(&params)?, params.limit.unwrap_or(DEFAULT_ROWS));
-    let keys_only = params.keys_only;
+    let (keys_only, excerpts) = (params.keys_only, params.excerpts && !params.keys_only);
     let query = RangeQuery { range, at: params.revision, limit, keys_only, ..RangeQuery::default() };
     let read = session.range(query, reply::read_options(session, &params)).await;
     let mut read = read.map_err(|error| reply::refused(error, &params, parts))?;
@@ -36,7 +36,8 @@ pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
     let (mut page, mut last) = (Page::new(&session.config().memory, &app.replies), None);
     loop {
         let step = read.step(|kv| {
-            if page.add(&Row::of(&kv, keys_only), kv.key.len() + kv.value.len()) {
+            let row = if excerpts { Row::with_excerpt(&kv) } else { Row::of(&kv, keys_only) };
+            if page.add(&row, kv.key.len() + kv.value.len()) {
                 last = Some(kv.key);
             }
         });

@@ -12,6 +12,7 @@
 //! [`memory`] counts the bytes that bodies and replies hold.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+pub mod at;
 mod body;
 mod changes;
 mod checks;
@@ -42,6 +43,8 @@ mod percent;
 mod query;
 mod range;
 mod reply;
+mod revert;
+mod revision;
 pub mod routes;
 mod rows;
 mod scrape;

@@ -36,6 +36,9 @@ pub struct Row<'a> {
     value: Option<ShownValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
+    /// With `excerpts`, the beginning of the value, instead of the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    excerpt: Option<String>,
     revision: Revision,
     #[serde(skip_serializing_if = "Option::is_none")]
     create_revision: Option<Revision>,
@@ -53,11 +56,16 @@ impl<'a> Row<'a> {
             key_encoding,
             value: None,
             encoding: None,
+            excerpt: None,
             revision,
             create_revision: None,
             version: None,
             lease: None,
         }
+    }
+
+    pub fn with_excerpt(kv: &'a KeyValue) -> Self {
+        Self { excerpt: Some(value::excerpt(&kv.value)), ..Self::of(kv, true) }
     }
 
     pub fn of(kv: &'a KeyValue, keys_only: bool) -> Self {

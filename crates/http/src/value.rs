@@ -19,6 +19,9 @@ use super::error::ApiError;
 /// How deep JSON may nest: as deep as most parsers allow, ours included.
 pub const MAX_JSON_DEPTH: usize = 128;
 
+/// The characters of an excerpt: as many as fit into a line beside a key.
+const EXCERPT_CHARS: usize = 60;
+
 /// Byte-order marks: of UTF-8, and of both forms of UTF-16.
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 const LITTLE_ENDIAN_MARK: &[u8] = b"\xff\xfe";
@@ -157,6 +160,15 @@ pub fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
         Ok(text) => (Cow::Borrowed(text), None),
         Err(_) => (Cow::Owned(STANDARD.encode(bytes)), Some("base64")),
     }
+}
+
+/// The beginning of a value in one line, for people.
+pub fn excerpt(bytes: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(bytes) else { return format!("({} bytes, not text)", bytes.len()) };
+    let mut letters = text.chars().map(|letter| if matches!(letter, '\n' | '\r') { ' ' } else { letter });
+    let mut excerpt: String = letters.by_ref().take(EXCERPT_CHARS).collect();
+    excerpt.extend(letters.next().map(|_| '…'));
+    excerpt
 }
 
 #[cfg(test)]

@@ -104,6 +104,11 @@ impl Times {
         self.last_while(|moment| moment.revision <= revision).map(|moment| moment.time_ms)
     }
 
+    /// How much later than its recorded time a revision of this age may have been made.
+    pub fn precision_ms(age_ms: u64) -> u64 {
+        STEP_MS.max(age_ms / PRECISION)
+    }
+
     /// A revision that was the newest one when the lease clock showed `clock_ms`, or shortly before. 0 if
     /// it is not known.
     pub fn newest_at(&self, clock_ms: u64) -> Revision {

@@ -44,6 +44,7 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
         "role delete \"$N\"",
         "put \"$N-2\" 2 --json",
         "revert \"$N-2\"",
+        "revert --prefix x --at 1 --dry-run",
     ] {
         let mut terminal = user.terminal(&format!("N=$(cat name); bellwether {command}; echo the-end"));
         let screen = terminal.until("the-end").await;

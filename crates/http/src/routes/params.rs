@@ -70,6 +70,7 @@ pub const ACK: Param =
 pub const AFTER: Param =
     param("after", REVISIONS, "the fencing token of a leader: the reply waits for another one");
 pub const ALL: Param = param("all", Takes::Flag, "the request is for all keys");
+pub const AT: Param = param("at", Takes::Text, "a revision, a time with its zone, or one such as `10m ago`");
 pub const BEFORE: Param = param("before", Takes::Number(1, u64::MAX), "only versions before this revision");
 pub const BY: Param = param("by", Takes::Integer, "the number to add");
 pub const CONSISTENCY: Param = param(
@@ -77,7 +78,9 @@ pub const CONSISTENCY: Param = param(
     Takes::OneOf(&["local", "linearizable", "stale"]),
     "whether the node may answer from its own state",
 );
+pub const CURSOR: Param = param("cursor", Takes::Text, "the `next` of the part before");
 pub const END: Param = param("end", Takes::Text, "the first key after the range");
+pub const EXCERPTS: Param = param("excerpts", Takes::Flag, "only the beginning of each value, as text");
 pub const EXCLUDE: Param = param("exclude", Takes::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", Takes::Flag, "a follower sends the request to the leader");
 pub const INITIAL: Param = param("initial", Takes::Flag, "send the present keys first");

@@ -24,6 +24,7 @@ use crate::{
     App, changes, checks, compact, elections, events, health, history, increment, key, keys, lab, leader,
     leases, locks, members, openapi, page, snapshot, state_hash, status, txn, usage, watch,
 };
+use crate::{revert, revision};
 use bellwether_api::RequestBody;
 use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
 use bellwether_node::Session;
@@ -107,7 +108,7 @@ routes! { |app, session, parts, body|
         status::get(session, &parts);
 
     Keys: GET "/v1/keys"
-        [PREFIX, START, END, LIMIT, REVISION, KEYS_ONLY, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
+        [PREFIX, START, END, LIMIT, REVISION, KEYS_ONLY, EXCERPTS, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("reads a range of keys, at the newest or an older revision"),
         rows::<keys::KeysHead, Row<'_>>("keys").example("?start=a&end=b", ""),
         Box::pin(keys::get(app, session, &parts)).await;
@@ -147,6 +148,21 @@ routes! { |app, session, parts, body|
         write("a transaction: several operations at once, under conditions"),
         json::<txn::Reply<'_>>().takes(txn_body()).example("", r#"{"then":[{"put":"a","value":1}]}"#),
         Box::pin(txn::post(app, session, &parts, body)).await;
+
+    Revision: GET "/v1/revision" [AT, TIMEOUT],
+        read("the revision that the store had at a time"),
+        json::<revision::RevisionReply>().example("?at=1", ""),
+        Box::pin(revision::get(session, &parts)).await;
+
+    PreviewRevert: GET "/v1/revert" [PREFIX, REVISION, SINCE, CURSOR, TIMEOUT],
+        read("how the keys with a prefix differ from their state at a revision"),
+        json::<revert::RevertReply>().example("?prefix=a&revision=1", ""),
+        Box::pin(revert::get(session, &parts, &app.long_reads)).await;
+
+    Revert: POST "/v1/revert" [PREFIX, ALL, REVISION, SINCE, CURSOR, ACK, FORWARD, REDIRECT, TIMEOUT],
+        write("gives the keys with a prefix their state at a revision"),
+        json::<revert::RevertReply>().example("?prefix=a&revision=1&since=1", ""),
+        Box::pin(revert::post(session, &parts, &app.long_reads)).await;
 
     GrantLease: POST "/v1/leases" [TTL, FORWARD, TIMEOUT],
         write("grants a lease"),

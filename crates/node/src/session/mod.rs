@@ -4,6 +4,7 @@
 //! and [`ops`] has the types of their arguments and replies:
 //!
 //! - `kv`, `watches`, `leases`: keys, watches and leases;
+//! - `moments`, `revert`: the revision of a time, and the way back to it;
 //! - `locks`: locks and elections;
 //! - `status`: the state of the node;
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
@@ -28,8 +29,10 @@ mod locks;
 mod login;
 mod login_throttle;
 mod maintenance;
+mod moments;
 pub mod observe;
 pub mod ops;
+mod revert;
 mod status;
 mod tokens;
 mod users;
@@ -49,6 +52,8 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Contender, LeaderSeen, LinedUp, Place, Served};
 pub use self::login::{Credentials, Logins};
+pub use self::moments::Timeline;
+pub use self::revert::{Difference, RevertAction, RevertPart, RevertQuery};
 pub use self::status::{Leadership, Status};
 pub use self::watches::{WatchEvent, Watches};
 // The name in released versions.

@@ -1,0 +1,140 @@
+//! Earlier states: the revision of a time, and reverting a prefix to it.
+
+use std::time::Duration;
+
+use http::Method;
+use serde::Deserialize;
+
+use crate::reply::{found, odd, parse};
+use crate::requests::{Read, Repeat, Write};
+use crate::target::Target;
+use crate::value::Encoding;
+use crate::{Client, Error, Key, LeaseId, rows};
+
+/// The time for one part of a revert. It is longer than any election, and a node may read from a slow disk.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A point in the history.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Moment {
+    pub revision: u64,
+    /// The time of the revision in RFC 3339, if it is known.
+    pub time: Option<String>,
+    /// Times are recorded about once a second, so the revisions after this one may have been made just after the
+    /// time that was asked for.
+    pub earliest_revision: u64,
+}
+
+/// What a revert does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RevertAction {
+    /// The key was deleted, and comes back.
+    Restore,
+    Change,
+    /// The key did not exist yet.
+    Delete,
+    /// The key stays as it is, because the lease of its old value has ended.
+    LeaseGone,
+    /// The key stays as it is, because somebody has changed it after the preview.
+    Conflict,
+}
+
+/// A key that differs from its earlier state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    pub key: Key,
+    pub action: RevertAction,
+    /// The beginning of the value that the revert replaces, for people.
+    pub from: Option<String>,
+    /// The beginning of the old value.
+    pub to: Option<String>,
+    /// The lease of the old value.
+    pub lease: Option<LeaseId>,
+}
+
+/// A revert of a prefix, part by part. Each part is one transaction.
+pub struct Revert {
+    client: Client,
+    prefix: String,
+    revision: u64,
+    since: Option<u64>,
+    writes: bool,
+    /// The place where the next part begins.
+    cursor: Option<String>,
+    has_ended: bool,
+}
+
+#[derive(Deserialize)]
+struct PartBody {
+    since: u64,
+    next: Option<String>,
+    changes: Vec<DifferenceRow>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DifferenceRow {
+    action: RevertAction,
+    key: String,
+    key_encoding: Option<Encoding>,
+    from: Option<String>,
+    to: Option<String>,
+    lease: Option<LeaseId>,
+}
+
+impl Client {
+    /// Finds the revision that the store had at a time, such as `10 minutes ago` or `2026-01-31T12:00:00Z`.
+    /// A time before the oldest history is [`Error::Compacted`].
+    pub async fn revision_at(&self, at: &str, timeout: Duration) -> Result<Moment, Error> {
+        let read = Read::new(Target::new("/v1/revision").with("at", at), timeout);
+        parse(&found(self.read(read).await?)?)
+    }
+
+    /// Shows how the keys with this prefix differ between `revision` and `since`, by default the newest revision.
+    /// The empty prefix stands for all keys. Nothing is written before [`Revert::confirm`].
+    pub fn preview_revert(&self, prefix: &str, revision: u64, since: Option<u64>) -> Revert {
+        let (client, prefix) = (self.clone(), prefix.to_owned());
+        Revert { client, prefix, revision, since, writes: false, cursor: None, has_ended: false }
+    }
+}
+
+impl Revert {
+    /// Keys that were changed after this revision stay as they are. It is known after the first part.
+    pub fn since(&self) -> Option<u64> {
+        self.since
+    }
+
+    /// Begins again at the first part, and from now on writes each part. The preview must have begun.
+    pub fn confirm(self) -> Self {
+        Self { writes: true, cursor: None, has_ended: false, ..self }
+    }
+
+    /// Returns the next part, or `None` at the end. After an error, even [`Error::Unknown`], call this function
+    /// again to continue with the same part.
+    pub async fn next(&mut self) -> Result<Option<Vec<Difference>>, Error> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let target = Target::new("/v1/revert").with("prefix", &self.prefix).with("revision", self.revision);
+        let target = target.with_some("since", self.since).with_some("cursor", self.cursor.as_ref());
+        let response = found(if self.writes {
+            let write = Write::new(Method::POST, target.with("all", self.prefix.is_empty()), PART_TIMEOUT);
+            self.client.write(Write { repeat: Repeat::Harmless, ..write }).await?
+        } else {
+            self.client.read(Read::new(target, PART_TIMEOUT)).await?
+        })?;
+
+        let PartBody { since, next, changes } = parse(&response)?;
+        let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
+            let key = rows::key(key, key_encoding).map_err(|why| odd(&response, why))?;
+            Ok(Difference { key, action, from, to, lease })
+        };
+        let differences = changes.into_iter().map(read).collect::<Result<_, Error>>()?;
+        (self.since, self.has_ended, self.cursor) = (Some(since), next.is_none(), next);
+        Ok(Some(differences))
+    }
+}

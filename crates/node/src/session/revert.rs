@@ -1,0 +1,239 @@
+//! Gives the keys of a range the values that they had at an earlier revision.
+//!
+//! A revert is the difference between two revisions: the target, and `since`, the state that the user has seen in
+//! the preview. Both lie in the past, so the difference is the same on every node and at every attempt, and a node
+//! remembers nothing between two requests. A long difference has several parts, each of which is one transaction.
+//!
+//! Each write has the condition that its key is still as it was at `since`. For example, a key had the value 1 at
+//! the target and 2 at `since`. If it still has that 2, it gets 1 again. If somebody has stored 3 meanwhile, it
+//! stays and is reported as a conflict. If it has 1 already, an earlier attempt has done the work. So a part can be
+//! repeated after an unknown outcome.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::types::Revision;
+use bellwether_store::Access;
+
+use super::kv::failed;
+use super::ops::{
+    Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, RangeRead, Txn, TxnDone, TxnOp,
+    TxnReply, With,
+};
+use super::{ReadOptions, Session, WriteOptions, Written};
+
+/// The differences in a part, and the bytes of their keys and values: as much as a full batch of other writes,
+/// so that a revert delays them no more than they delay each other.
+const PART_KEYS: usize = 1000;
+const PART_BYTES: usize = 1 << 20;
+/// A part also ends after comparing this many keys or bytes, because more would take longer than a second.
+const COMPARED_KEYS: usize = 200_000;
+const COMPARED_BYTES: usize = 256 << 20;
+/// How often a part is planned if leases end between the plan and its write, and the pause after that.
+const ATTEMPTS: usize = 3;
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Selects the next part of a revert.
+#[derive(Clone, Debug)]
+pub struct RevertQuery {
+    /// The keys that earlier parts have left.
+    pub range: KeyRange,
+    /// The revision whose state comes back.
+    pub target: Revision,
+    /// Keys that were changed after this revision stay. `None` is the newest revision.
+    pub since: Option<Revision>,
+}
+
+#[derive(Debug)]
+pub struct RevertPart {
+    pub since: Revision,
+    pub differences: Vec<Difference>,
+    /// The first key of the next part, if there is one.
+    pub next: Option<Bytes>,
+}
+
+/// A key whose value or lease differs between the two revisions. `None` means that it did not exist.
+#[derive(Debug)]
+pub struct Difference {
+    pub key: Bytes,
+    pub at_target: Option<KeyValue>,
+    pub at_since: Option<KeyValue>,
+    pub action: RevertAction,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RevertAction {
+    Restore,
+    Change,
+    Delete,
+    /// The key stays, because the lease of its old value has ended. Without it, a lock or the registration of
+    /// a dead service would come back forever.
+    LeaseGone,
+    /// The key stays, because somebody has changed it after `since`.
+    Conflict,
+}
+
+impl Session {
+    /// Returns what [`Session::revert`] would write.
+    pub async fn plan_revert(
+        &self,
+        query: RevertQuery,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<RevertPart> {
+        let RevertQuery { range, target, since } = query;
+        let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
+        let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
+        let since = since.unwrap_or(newer.revision());
+        let older =
+            self.look(Access::Read(&range), Some(target), |store| store.begin_range(all(Some(target))))?;
+        if target > since {
+            return Err(Error::Invalid(format!("since must not be before the revision {target}")));
+        }
+
+        let (mut older, mut newer) = (Rows::new(older, target), Rows::new(newer, since));
+        let mut part = RevertPart { since, differences: Vec::new(), next: None };
+        let (mut bytes, mut compared_keys, mut compared_bytes) = (0, 0, 0);
+        loop {
+            let firsts = [older.first_key(pace).await?, newer.first_key(pace).await?];
+            let Some(key) = firsts.into_iter().flatten().min() else { return Ok(part) };
+            let (at_target, at_since) = (older.take(&key), newer.take(&key));
+            let size = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.value.len());
+            // The transaction has each key twice, in the condition and in the write.
+            let written_bytes = 2 * key.len() + size(&at_target);
+            let differs = !is_same(at_target.as_ref(), at_since.as_ref());
+
+            let is_full =
+                part.differences.len() == PART_KEYS || (bytes > 0 && bytes + written_bytes > PART_BYTES);
+            if (differs && is_full) || compared_keys == COMPARED_KEYS || compared_bytes >= COMPARED_BYTES {
+                return Ok(RevertPart { next: Some(key), ..part });
+            }
+            compared_keys += 1;
+            compared_bytes += size(&at_target) + size(&at_since);
+            if differs {
+                bytes += written_bytes;
+                let action = self.action(at_target.as_ref(), at_since.as_ref());
+                part.differences.push(Difference { key, at_target, at_since, action });
+            }
+        }
+    }
+
+    fn action(&self, at_target: Option<&KeyValue>, at_since: Option<&KeyValue>) -> RevertAction {
+        match (at_target, at_since) {
+            (None, _) => RevertAction::Delete,
+            (Some(old), _) if old.lease != 0 && self.store().lease(old.lease).is_none() => {
+                RevertAction::LeaseGone
+            }
+            (Some(_), None) => RevertAction::Restore,
+            (Some(_), Some(_)) => RevertAction::Change,
+        }
+    }
+
+    /// Writes one part in one transaction. Returns the part, and the store's revision after it.
+    pub async fn revert(
+        &self,
+        query: RevertQuery,
+        pace: &impl Pace,
+        options: WriteOptions,
+    ) -> Result<(RevertPart, Revision)> {
+        for _ in 0..ATTEMPTS {
+            let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
+            // A caller who may write only some of the keys is refused before the first part, not halfway.
+            self.authorize(Access::Write(&query.range))?;
+            let success: Vec<TxnOp> = part.writes().map(|difference| difference.write()).collect();
+            if success.is_empty() {
+                return Ok((part, self.revision()));
+            }
+
+            match self.txn(Txn { success, ..Txn::default() }, options).await.and_then(Written::applied) {
+                Err(Error::Refused(Refusal::LeaseNotFound)) => {}
+                Err(error) => return Err(error),
+                Ok((done, _)) => {
+                    let marked = self.mark_conflicts(&mut part, &done, options.timeout).await;
+                    // The transaction was applied, so the caller must not hear that nothing has changed.
+                    marked.map_err(|error| Error::Unknown {
+                        why: format!("cannot check for conflicts: {error}"),
+                    })?;
+                    return Ok((part, done.revision));
+                }
+            }
+        }
+        Err(Error::Overloaded {
+            why: "leases of these keys keep ending".to_owned(),
+            retry_after: RETRY_AFTER,
+        })
+    }
+
+    /// A key whose condition failed is a conflict, unless it is already as it shall be.
+    async fn mark_conflicts(&self, part: &mut RevertPart, done: &TxnDone, timeout: Duration) -> Result<()> {
+        // A follower may answer a forwarded write before it has applied it.
+        let options = ReadOptions { min_revision: Some(done.revision), ..ReadOptions::newest(true, timeout) };
+        for (difference, reply) in part.writes().zip(&done.replies) {
+            if !matches!(reply, TxnReply::Txn(TxnDone { succeeded: true, .. })) {
+                let found = self.get(&difference.key, Some(done.revision), options).await?;
+                if !is_same(found.as_ref(), difference.at_target.as_ref()) {
+                    difference.action = RevertAction::Conflict;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_same(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
+    one.map(|kv| (&kv.value, kv.lease)) == other.map(|kv| (&kv.value, kv.lease))
+}
+
+impl RevertPart {
+    fn writes(&mut self) -> impl Iterator<Item = &mut Difference> {
+        self.differences.iter_mut().filter(|difference| difference.action != RevertAction::LeaseGone)
+    }
+}
+
+impl Difference {
+    /// A nested transaction, so that a conflict leaves only this key as it is.
+    fn write(&self) -> TxnOp {
+        let range = KeyRange::One(self.key.clone());
+        // A missing key has the revision 0.
+        let seen = self.at_since.as_ref().map_or(0, |kv| kv.mod_revision.cast_signed());
+        let unchanged =
+            Compare { range: range.clone(), comparison: Comparison::Equal, with: With::ModRevision(seen) };
+        let write = match self.at_target.clone() {
+            Some(KeyValue { key, value, lease, .. }) => {
+                TxnOp::Put(Put { key, value, lease, ..Put::default() })
+            }
+            None => TxnOp::Delete(Delete { range, prev_kv: false }),
+        };
+        TxnOp::Txn(Txn { compares: vec![unchanged], success: vec![write], failure: Vec::new() })
+    }
+}
+
+/// The keys of a range at one revision, in order, read only as far as they are needed.
+struct Rows {
+    read: RangeRead,
+    at: Revision,
+    ready: VecDeque<KeyValue>,
+    has_more: bool,
+}
+
+impl Rows {
+    fn new(read: RangeRead, at: Revision) -> Self {
+        Self { read, at, ready: VecDeque::new(), has_more: true }
+    }
+
+    async fn first_key(&mut self, pace: &impl Pace) -> Result<Option<Bytes>> {
+        while self.ready.is_empty() && self.has_more {
+            pace.next_step().await;
+            let step = self.read.step(|kv| self.ready.push_back(kv));
+            self.has_more = step.map_err(|error| failed(error, Some(self.at)))?;
+        }
+        Ok(self.ready.front().map(|kv| kv.key.clone()))
+    }
+
+    fn take(&mut self, key: &Bytes) -> Option<KeyValue> {
+        self.ready.pop_front_if(|kv| kv.key == key)
+    }
+}

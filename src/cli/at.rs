@@ -1,0 +1,55 @@
+//! `--at`: the flag of the commands that read or bring back an earlier state.
+
+use std::time::Duration;
+
+use bellwether_client::{Client, Moment, ReadOptions};
+use bellwether_http::at::At;
+use chrono::{Local, Utc};
+
+use super::{Failure, output};
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct AtArgs {
+    /// The state at this time or revision, such as '10 minutes ago', '2026-01-31 14:30' (local time),
+    /// 2026-01-31T13:30:00Z or 42
+    #[arg(long, value_name = "TIME|REVISION", value_parser = parse)]
+    pub at: Option<At>,
+}
+
+fn parse(text: &str) -> Result<At, String> {
+    At::parse(text, Utc::now(), Some(&Local))
+}
+
+impl AtArgs {
+    /// Returns the options that read this state.
+    pub async fn apply(self, client: &Client, options: ReadOptions) -> Result<ReadOptions, Failure> {
+        match self.at {
+            None => Ok(options),
+            // As with --revision, this needs no quorum.
+            Some(At::Revision(revision)) => Ok(ReadOptions { revision: Some(revision), ..options }),
+            Some(at) => {
+                let revision = Some(find(client, at, options.timeout).await?);
+                // The read may go to a node that is behind.
+                Ok(ReadOptions { revision, min_revision: revision.max(options.min_revision), ..options })
+            }
+        }
+    }
+}
+
+/// Finds the revision, and tells the user, who can then see a mistake such as a wrong time zone.
+pub async fn find(client: &Client, at: At, timeout: Duration) -> Result<u64, Failure> {
+    let Moment { revision, time, earliest_revision, .. } =
+        client.revision_at(&at.to_string(), timeout).await?;
+    let written = time.map(|time| format!(", written at {time}")).unwrap_or_default();
+    match at {
+        At::Revision(_) => output::note(format_args!("note: revision {revision}{written}")),
+        At::Ago(_) | At::Time(_) => output::note(format_args!("note: {at} is revision {revision}{written}")),
+    }
+    if earliest_revision < revision {
+        output::note(format_args!(
+            "note: recorded times are not exact, so this may include changes from just after that time; \
+             --at {earliest_revision} includes none"
+        ));
+    }
+    Ok(revision)
+}
