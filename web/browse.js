@@ -1,11 +1,11 @@
 // The list of keys, as folders or flat, one page at a time.
-// A million keys must cost no more than a few: only names are fetched, 100 at once, and a folder is
-// skipped as soon as it is known, however much is in it.
+// A million keys must cost no more than a few: only names and the beginnings of values are fetched, 100 at once,
+// and a folder is skipped as soon as it is known, however much is in it.
 
-import { el, number, plural, reconcile, setText } from "./dom.js";
+import { el, plural, reconcile, setText, visible } from "./dom.js";
 import { folderOf, makeFolderButtons } from "./folder.js";
 import { ask, why } from "./http.js";
-import { mayWriteAll } from "./rights.js";
+import { mayReadAll, readablePrefix } from "./rights.js";
 
 const PAGE = 100;
 /** How many requests one page of folders may take. */
@@ -17,7 +17,7 @@ function behindFolder(folder) {
 }
 
 async function fetchKeys(base, prefix, start) {
-  const query = new URLSearchParams({ prefix, limit: PAGE, keys_only: true, consistency: "stale" });
+  const query = new URLSearchParams({ prefix, limit: PAGE, excerpts: true, consistency: "stale" });
   if (start) query.set("start", start);
   const reply = await ask(base, `/v1/keys?${query}`, { quiet: true });
   if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
@@ -114,7 +114,7 @@ export function makeBrowser(desk, open) {
   };
 
   const load = async () => {
-    folderButtons.update(mayWriteAll(search.value));
+    folderButtons.update();
     const base = desk.node()?.url;
     if (!base) return;
     const request = ++latest;
@@ -126,7 +126,10 @@ export function makeBrowser(desk, open) {
       drawRows(page, known.base === base ? known.revision : Infinity);
       known = { base, revision: page.revision };
     } catch (error) {
-      if (request === latest) setText(state, `Cannot list the keys: ${error.message}`);
+      if (request !== latest) return;
+      // The rows of another prefix must not stay.
+      if (!mayReadAll(search.value)) drawRows({ rows: [] });
+      setText(state, `Cannot list the keys: ${error.message}`);
     }
   };
 
@@ -142,7 +145,7 @@ export function makeBrowser(desk, open) {
       (row) => makeRow(row, folder),
       (item, row) => {
         const button = item.firstElementChild;
-        setText(button.lastElementChild, row.folder ? number(row.count) : `r${row.revision}`);
+        setText(button.lastElementChild, row.folder ? plural(row.count, "key") : visible(row.excerpt));
         if (row.folder) return;
         button.setAttribute("aria-current", String(row.key === selected));
         // Keys that were written since the last look light up.
@@ -150,7 +153,7 @@ export function makeBrowser(desk, open) {
       },
     );
     back.hidden = starts.length === 1;
-    forth.hidden = !next;
+    forth.hidden = !page.next;
     setText(
       state,
       page.rows.length > 0 ? plural(page.count, "key") : search.value ? "No keys with this prefix." : "No keys yet.",
@@ -159,7 +162,7 @@ export function makeBrowser(desk, open) {
 
   const makeRow = (row, folder) => {
     const shown = row.folder ?? row.key;
-    const name = el("span", { class: "key-name" }, shown.slice(folder.length) || shown);
+    const name = el("span", { class: "key-name" }, visible(shown.slice(folder.length) || shown));
     const pick = () => (row.folder ? show(row.folder) : open(row.key));
     const button = el("button", { type: "button", title: shown, onclick: pick }, name, el("small"));
     if (row.keyEncoding) {
@@ -175,7 +178,7 @@ export function makeBrowser(desk, open) {
     path.hidden = crumbs.length === 1;
     reconcile(
       path,
-      crumbs,
+      crumbs.filter(mayReadAll),
       (crumb) => `${crumb}/`,
       (crumb) => {
         const name = crumb === "" ? "all keys" : `${crumb.split("/").at(-2)}/`;
@@ -183,6 +186,12 @@ export function makeBrowser(desk, open) {
       },
     );
   };
+
+  // A user who may read only some keys begins where they are.
+  addEventListener("bellwether-rights", () => {
+    if (search.value === "" && readablePrefix()) show(readablePrefix());
+    else folderButtons.update();
+  });
 
   return {
     element: el(

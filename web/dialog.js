@@ -4,9 +4,10 @@ import { el } from "./dom.js";
 
 /**
  * Opens a dialog and resolves to its fields' values, or to null if the user cancels.
- * A field is {name, label, type, value, options, hint, required}.
+ * A field is {name, label, type, value, options, hint, required}. `detail` is an element below the text.
+ * Without a `button`, the dialog only informs.
  */
-export function askFirst({ title, text, button, danger = false, fields = [] }) {
+export function askFirst({ title, text, detail, button, danger = false, fields = [] }) {
   return new Promise((resolve) => {
     let answer = null;
     const inputs = fields.map(makeField);
@@ -24,12 +25,13 @@ export function askFirst({ title, text, button, danger = false, fields = [] }) {
         .flat()
         .filter(Boolean)
         .map((line) => el("p", {}, line)),
+      detail,
       inputs.map(({ element }) => element),
       el(
         "div",
         { class: "buttons" },
-        el("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
-        el("button", { type: "submit", class: danger ? "danger" : "primary" }, button),
+        el("button", { type: "button", onclick: () => dialog.close() }, button ? "Cancel" : "Close"),
+        button && el("button", { type: "submit", class: danger ? "danger" : "primary" }, button),
       ),
     );
     const dialog = el("dialog", { "aria-labelledby": "dialog-title" }, form);

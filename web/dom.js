@@ -66,6 +66,11 @@ export function reconcile(parent, items, keyOf, make, update = () => {}) {
   for (const child of known.values()) child.remove();
 }
 
+/** Text in one line, with its control characters written as in JSON. */
+export function visible(text) {
+  return text.replace(/\p{Cc}/gu, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
 /** 1234567 as 1,234,567. */
 export function number(value) {
   return value === null || value === undefined ? "–" : value.toLocaleString("en");

@@ -1,10 +1,12 @@
-// Buttons for all keys of a folder: save them as a file, store the keys of a file, delete them.
+// Buttons for all keys of a folder: save them as a file, store the keys of a file, revert them, delete them.
 // The file is that of `bellwether export --format jsonl`: a line for each key, with its value as it was stored.
 
 import { actionButton, perform } from "./action.js";
 import { askFirst, tell } from "./dialog.js";
 import { el, plural, saveFile } from "./dom.js";
 import { ask, why } from "./http.js";
+import { revertAll } from "./revert.js";
+import { mayReadAll, mayWriteAll } from "./rights.js";
 import { rawItems, rawMember, rawMembers } from "./text.js";
 
 /** The most keys that one request may have, and bytes enough for the largest value. */
@@ -28,20 +30,17 @@ export function makeFolderButtons(desk, prefixOf, then) {
   });
   const remove = actionButton("Delete all…", () => deleteAll(prefixOf(), desk, then), "danger");
   const load = actionButton("Import…", () => file.click());
-  const element = el(
-    "div",
-    { class: "buttons" },
-    actionButton("Export", () => exportAll(prefixOf(), desk)),
-    load,
-    remove,
-    file,
-  );
+  const save = actionButton("Export", () => exportAll(prefixOf(), desk));
+  const revert = actionButton("Revert…", () => revertAll(prefixOf(), desk, then));
+  const element = el("div", { class: "buttons" }, save, load, revert, remove, file);
   return {
     element,
-    update(mayWrite) {
+    update() {
+      const [mayRead, mayWrite] = [mayReadAll(prefixOf()), mayWriteAll(prefixOf())];
+      save.hidden = !mayRead;
       load.hidden = !mayWrite;
-      // The page never deletes the whole store.
-      remove.hidden = !mayWrite || prefixOf() === "";
+      // The page never deletes or reverts the whole store. Both buttons read the keys first.
+      remove.hidden = revert.hidden = !mayRead || !mayWrite || prefixOf() === "";
     },
   };
 }

@@ -12,6 +12,7 @@ import { makeUsers } from "./users.js";
 const MAX_LEASES = 50;
 /** Prefixes that are listed, those with the most bytes first. */
 const MAX_PARTS = 20;
+const ALARMS = { NOSPACE: "not enough free space", CORRUPT: "its data differs from that of the others" };
 
 export function makeOperateScreen(section) {
   const membership = makeMembers();
@@ -19,11 +20,13 @@ export function makeOperateScreen(section) {
   const [alarms, leases, users] = lists.map(({ element }) => element);
   const data = makeData();
   for (const part of [alarms, data]) part.classList.add("for-root");
+  const space = makeSpace();
+  space.classList.add("for-reader-of-all");
   const load = () => lists.forEach((list) => list.load());
   section.append(
     el("div", { class: "title-row" }, el("h1", {}, "Operate"), actionButton("Refresh", load)),
     membership.element,
-    el("div", { class: "columns even" }, alarms, leases, data, makeSpace()),
+    el("div", { class: "columns even" }, alarms, leases, data, space),
     users,
   );
   return { open: load, update: membership.update };
@@ -140,12 +143,12 @@ function makeAlarms() {
           () => "The alarm was cleared.",
           reload,
         );
-      return el("li", {}, el("b", {}, alarm), ` of member ${memberID}`, actionButton("Clear…", disarm));
+      const about = ` of member ${memberID}: ${ALARMS[alarm] ?? "unknown cause"}`;
+      return el("li", {}, el("b", {}, alarm), about, actionButton("Clear…", disarm));
     });
   };
   const list = makeList(read, "No alarms.");
-  const explanation =
-    "NOSPACE: not enough free space, so writes are refused. CORRUPT: the data of a member differs from the others.";
+  const explanation = "An alarm makes the cluster refuse writes until you clear it.";
   return { element: group("Alarms", explanation, list.element), load: list.load };
 }
 

@@ -1,14 +1,15 @@
 // The permissions of the user, so that the page offers no button that will be refused.
 // While authentication is off, everybody may do everything. The members check each request in any case.
 
-import { base } from "./action.js";
+import { base, fromBase64 } from "./action.js";
 import { call, user } from "./http.js";
 
 /** Behind all keys: the bytes of a key become characters up to \xff. */
 const END = "\u0100";
 
 let isRoot = true;
-/** The ranges of keys that the user may write, as {begin, end}. `end` is not in the range. */
+/** The ranges of keys that the user may read and write, as {begin, end}. `end` is not in the range. */
+let readable = [];
 let writable = [];
 
 /** Reads the permissions of the user who has logged in. */
@@ -16,13 +17,14 @@ export async function learnRights() {
   const roles = await rolesOfUser();
   isRoot = roles.includes("root");
   const details = isRoot ? [] : await Promise.all(roles.map((role) => read("/v3/auth/role/get", { role })));
-  writable = details
-    .flatMap((reply) => reply?.perm ?? [])
-    .filter(({ permType }) => permType === "WRITE" || permType === "READWRITE")
-    .map(rangeOf);
+  const permissions = details.flatMap((reply) => reply?.perm ?? []);
+  // etcd's JSON leaves out the default type, READ.
+  const ranges = (type) => permissions.filter(({ permType = "READ" }) => permType.includes(type)).map(rangeOf);
+  [readable, writable] = [ranges("READ"), ranges("WRITE")];
   // The style sheet hides what these users may not use.
   document.documentElement.classList.toggle("not-root", !isRoot);
   document.documentElement.classList.toggle("not-writer", !mayWriteSome());
+  document.documentElement.classList.toggle("not-reader-of-all", !mayReadAll(""));
   dispatchEvent(new Event("bellwether-rights"));
 }
 
@@ -45,16 +47,30 @@ export function mayWriteSome() {
 
 export function mayWrite(key) {
   const begin = bytesOf(key);
-  return covers(begin, `${begin}\0`);
+  return covers(writable, begin, `${begin}\0`);
 }
 
 /** Whether the user may write all keys with this prefix. */
 export function mayWriteAll(prefix) {
-  return covers(bytesOf(prefix) || "\0", endOfPrefix(prefix) || END);
+  return coversPrefix(writable, prefix);
 }
 
-function covers(begin, end) {
-  return isRoot || writable.some((range) => range.begin <= begin && end <= range.end);
+export function mayReadAll(prefix) {
+  return coversPrefix(readable, prefix);
+}
+
+/** The first prefix whose keys the user may list, if there is one. */
+export function readablePrefix() {
+  const prefixes = readable.map(({ begin }) => fromBase64(btoa(begin)));
+  return ["", ...prefixes].find(mayReadAll);
+}
+
+function coversPrefix(ranges, prefix) {
+  return covers(ranges, bytesOf(prefix) || "\0", endOfPrefix(prefix) || END);
+}
+
+function covers(ranges, begin, end) {
+  return isRoot || ranges.some((range) => range.begin <= begin && end <= range.end);
 }
 
 /** A permission of etcd has base64, and "\0" as the end of all keys. */

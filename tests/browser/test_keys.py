@@ -144,3 +144,11 @@ def test_a_folder_is_exported_deleted_and_imported(page, cluster, tmp_path):
     assert (cluster.get("folder/a"), cluster.get("folder/b/c")) == ({"long": 12345678901234567890}, "text")
     # The program reads and writes the same file.
     assert cluster.run("export", "folder/", "--format", "jsonl") == file.read_text()
+
+
+def test_the_list_shows_the_beginning_of_each_value(page, cluster):
+    for name, value in [("long", "x" * 100_000), ("number", 12345678901234567890), ("sub/a", 1)]:
+        cluster.put(f"listed/{name}", value)
+    page.goto(f"{cluster.url}/#keys")
+    page.get_by_label("Prefix").fill("listed/")
+    expect(page.locator(".keys small")).to_have_text([f'"{"x" * 59}…', "12345678901234567890", "1 key"])

@@ -1,5 +1,7 @@
 """The page while authentication is on."""
 
+import re
+
 import pytest
 from playwright.sync_api import expect
 
@@ -8,12 +10,16 @@ pytestmark = pytest.mark.expects("status of 401")
 
 @pytest.fixture(scope="module")
 def secured(plain):
-    """Root may do everything, bob may only read."""
+    """Root may do everything, bob may only read, and carol may only read one prefix."""
     plain.put("config/color", "green")
     plain.run("role", "add", "reader")
     plain.run("role", "grant-permission", "reader", "read", "", "--prefix")
     plain.run("user", "add", "bob", text="rabbit")
     plain.run("user", "grant-role", "bob", "reader")
+    plain.run("role", "add", "configured")
+    plain.run("role", "grant-permission", "configured", "read", "config/", "--prefix")
+    plain.run("user", "add", "carol", text="rabbit")
+    plain.run("user", "grant-role", "carol", "configured")
     plain.run("auth", "enable", text="change-me")
     yield plain
     plain.run("auth", "disable", "--user", "root", "--password-file", "-", text="change-me")
@@ -47,6 +53,20 @@ def test_a_reader_sees_no_button_that_would_be_refused(page, secured):
     expect(page.get_by_role("row", name="node-1")).to_be_visible()
     for name in ["Remove…", "Add a member…", "Download a backup", "Add a user…"]:
         expect(page.get_by_role("button", name=name, exact=True)).to_have_count(0)
+
+
+@pytest.mark.expects("status of 403")
+def test_a_reader_of_one_prefix_begins_there_and_sees_no_button_for_other_keys(page, secured):
+    page.goto(f"{secured.url}/#keys")
+    log_in(page, "carol", "rabbit")
+    expect(page.get_by_label("Prefix")).to_have_value("config/")
+    expect(page.locator(".browser button:visible")).to_have_text(["config/", re.compile("^color"), "Export"])
+    page.get_by_label("Prefix").fill("")
+    expect(page.get_by_text("Enter a prefix that your role may read")).to_be_visible()
+    expect(page.locator(".browser button:visible")).to_have_count(0)
+    page.get_by_role("link", name="Operate").click()
+    expect(page.get_by_role("row", name="node-1")).to_be_visible()
+    expect(page.get_by_role("button", name="Calculate")).to_have_count(0)
 
 
 def test_root_writes_and_sees_the_users(page, secured):

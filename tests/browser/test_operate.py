@@ -104,3 +104,17 @@ def test_a_lease_is_ended_with_its_keys(page, cluster):
     answer(page, "Revoke")
     told(page, "The lease was revoked.")
     eventually(lambda: cluster.get("lock") is None)
+
+
+def test_only_an_active_alarm_is_named(page, cluster):
+    panel = page.locator(".panel", has=page.get_by_role("heading", name="Alarms"))
+    expect(panel).to_contain_text("No alarms.")
+    expect(panel).not_to_contain_text(re.compile("NOSPACE|CORRUPT"))
+    member = cluster.ask("POST", "/v3/maintenance/status", {})[1]["header"]["member_id"]
+    alarm = {"action": "ACTIVATE", "memberID": member, "alarm": "NOSPACE"}
+    assert cluster.ask("POST", "/v3/maintenance/alarm", alarm)[0] == 200
+    press(page, "Refresh")
+    expect(panel).to_contain_text(f"NOSPACE of member {member}: not enough free space")
+    press(page, "Clear…")
+    answer(page, "Clear")
+    expect(panel).to_contain_text("No alarms.")
