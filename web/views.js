@@ -17,9 +17,9 @@ const ROWS = [
   },
   { label: "Term", show: ({ says }) => says.term, style: ({ says }) => `term term-${says.term % 6}` },
   { label: "Follows", show: follows },
-  { label: "Last entry", hint: "The newest entry in the log", show: ({ says }) => number(says.lastLogIndex) },
-  { label: "Committed", hint: "Entries that a majority has", show: ({ says }) => number(says.commitIndex) },
-  { label: "Applied", hint: "Entries that reads show", show: ({ says }) => number(says.appliedIndex) },
+  { label: "Last entry", hint: "The newest entry in the log", show: index("lastLogIndex") },
+  { label: "Committed", hint: "Entries that a majority has", show: index("commitIndex") },
+  { label: "Applied", hint: "Entries that reads show", show: index("appliedIndex") },
   { label: "Behind", hint: "Entries of the leader that are missing", show: behind, style: behindStyle },
   {
     label: "Disk sync",
@@ -95,6 +95,18 @@ function fillCell(cell, node, { show, style, away = show }) {
   // The last known state stays visible when a member is unreachable.
   setText(cell.firstChild, node.says ? (isHere ? show(node) : away(node)) : "–");
   setAttribute(cell.firstChild, "class", (isHere && style?.(node)) || "");
+}
+
+/**
+ * Members report at different moments, so a follower's report may be newer than the leader's. The table then shows
+ * the leader's index, which the follower has passed: otherwise it would seem to be ahead of its leader.
+ */
+function index(field) {
+  return ({ says }) => {
+    const first = leader()?.says;
+    const isFollowing = first?.nodeId === says.leaderId && first?.term === says.term;
+    return number(isFollowing ? Math.min(says[field], first[field]) : says[field]);
+  };
 }
 
 function follows({ name, says }) {

@@ -49,6 +49,31 @@ def test_shows_writes_as_they_happen(page, plain):
     expect(page.locator(".log-cells").first.locator(".committed").last).to_be_visible()
 
 
+def test_no_follower_seems_to_be_ahead_of_the_leader(page, plain):
+    page.goto(plain.url)
+    leader = plain.leader()
+    eventually(lambda: list(cells(page, "Follows").values()).count(leader) == 2)
+    # Each member reports at its own moments, so it takes a load and every state of the table to see the fault.
+    page.evaluate(
+        """() => {
+          window.rows = [];
+          const table = document.querySelector(".views:not(.cities)");
+          const look = () => rows.push(...[...table.rows].map(row => [...row.cells].map(cell => cell.textContent)));
+          new MutationObserver(look).observe(table, { subtree: true, childList: true });
+        }"""
+    )
+    column = sorted(plain.states()).index(leader)
+
+    def drawn_under_load():
+        plain.run("bench", "put", "--rate", "50", "--keys", "5", "--duration", "2s", "--warmup", "1ms")
+        rows = [row[1:] for row in page.evaluate("rows") if row[0] in ("Last entry", "Committed", "Applied")]
+        rows = [[int(cell.replace(",", "")) for cell in row] for row in rows]
+        return len({row[column] for row in rows}) > 8 and rows
+
+    rows = eventually(drawn_under_load)
+    assert [row for row in rows if max(row) > row[column]] == []
+
+
 @pytest.mark.expects("net::ERR_", "status of 503")
 def test_shows_the_election_after_the_leader_was_killed(page, cluster):
     page.goto(cluster.url)
