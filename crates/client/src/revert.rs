@@ -27,7 +27,7 @@ pub struct Moment {
     pub earliest_revision: u64,
 }
 
-/// What a revert does with a key.
+/// The effect of a revert on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RevertAction {
