@@ -49,11 +49,25 @@ def test_shows_writes_as_they_happen(page, plain):
     expect(page.locator(".log-cells").first.locator(".committed").last).to_be_visible()
 
 
+# The reports of the member on this port reach the page a second late, as over a slow link.
+DELAY_REPORTS = """{
+  const direct = fetch;
+  window.fetch = async (url, options) => {
+    const reply = await direct(url, options);
+    if (!url.endsWith(":PORT/v1/events")) return reply;
+    const transform = (chunk, stream) => void setTimeout(() => stream.enqueue(chunk), 1000);
+    return new Response(reply.body.pipeThrough(new TransformStream({ transform })), reply);
+  };
+}"""
+
+
 def test_no_follower_seems_to_be_ahead_of_the_leader(page, plain):
-    page.goto(plain.url)
     leader = plain.leader()
+    column = sorted(plain.states()).index(leader)
+    page.add_init_script(DELAY_REPORTS.replace("PORT", str(plain.port + column)))
+    page.goto(plain.url)
+    expect(page.get_by_role("heading", level=1)).to_have_text(f"{leader} leads")
     eventually(lambda: list(cells(page, "Follows").values()).count(leader) == 2)
-    # Each member reports at its own moments, so it takes a load and every state of the table to see the fault.
     page.evaluate(
         """() => {
           window.rows = [];
@@ -62,13 +76,12 @@ def test_no_follower_seems_to_be_ahead_of_the_leader(page, plain):
           new MutationObserver(look).observe(table, { subtree: true, childList: true });
         }"""
     )
-    column = sorted(plain.states()).index(leader)
 
     def drawn_under_load():
         plain.run("bench", "put", "--rate", "50", "--keys", "5", "--duration", "2s", "--warmup", "1ms")
         rows = [row[1:] for row in page.evaluate("rows") if row[0] in ("Last entry", "Committed", "Applied")]
         rows = [[int(cell.replace(",", "")) for cell in row] for row in rows]
-        return len({row[column] for row in rows}) > 8 and rows
+        return len({row[column] for row in rows}) > 3 and rows
 
     rows = eventually(drawn_under_load)
     assert [row for row in rows if max(row) > row[column]] == []
