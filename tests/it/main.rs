@@ -55,6 +55,7 @@ mod quota;
 mod released;
 mod requests;
 mod restart;
+mod revert;
 mod settings;
 mod state_check;
 mod support;
