@@ -87,9 +87,9 @@ soak seconds="600":
     mkdir -p target
     TMPDIR=$PWD/target TEST_SOAK_SECONDS={{seconds}} cargo test --release --test it under_load_elects -- --ignored --nocapture
 
-# Compares Bellwether with etcd on this machine, which must be idle. Writes bench/results/throughput.md.
-bench:
-    bench/compare
+# Compares Bellwether with etcd on this machine, which must be idle. Writes bench/results/ordinary.md.
+bench *options:
+    bench/compare {{options}}
 
 # Counts the instructions of the hot parts, and checks the ratios between them.
 instructions:
