@@ -22,7 +22,7 @@ enum Command {
     /// Check the ratios between instruction counts, which bench/instructions takes
     Instructions(crate::instructions::Instructions),
     /// Start clusters of Bellwether and etcd in turn, measure both, and write a page
-    Compare(crate::compare::Compare),
+    Compare(Box<crate::compare::Compare>),
 }
 
 impl Cli {

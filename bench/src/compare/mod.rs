@@ -68,8 +68,8 @@ pub struct Compare {
     #[arg(long, value_name = "NAME=PATH", value_parser = system::named, conflicts_with_all = FIXED_SYSTEMS)]
     before: Vec<(String, String)>,
 
-    /// Also measure Bellwether with this setting, in the default run or with --heavy
-    #[arg(long, value_name = "VARIABLE=VALUE", value_parser = system::named, conflicts_with_all = FIXED_SYSTEMS)]
+    /// Also measure Bellwether with this setting, named without BELLWETHER_, in the default run or with --heavy
+    #[arg(long, value_name = "NAME=VALUE", value_parser = system::named, conflicts_with_all = FIXED_SYSTEMS)]
     with: Vec<(String, String)>,
 
     /// A directory for the data of the clusters, on the disk to measure

@@ -132,7 +132,8 @@ pub fn services(
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);
-    let gateway = gateway::router(routes(gateway.clone()), gateway.max_message_bytes());
+    let gateway =
+        gateway::router(routes(gateway.clone()), session.workers().clone(), gateway.max_message_bytes());
     let api = api(false);
     let services = routes(api.clone());
     (Direct::new(api, services.clone()), services.merge(gateway))

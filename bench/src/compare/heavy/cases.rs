@@ -18,6 +18,8 @@ pub enum Request {
     CatchUp,
     /// Lists [`HTTP_LIMIT`] keys over our HTTP API.
     HttpList,
+    /// Reads all keys through etcd's JSON gateway.
+    JsonRange,
 }
 
 pub const LIST_LIMIT: i64 = 10;
@@ -43,7 +45,7 @@ const fn case(clients: usize, request: Request, keys: u64) -> Case {
     Case { request, clients, keys, value_bytes: VALUE_BYTES }
 }
 
-const CASES: [Case; 10] = [
+const CASES: [Case; 11] = [
     case(1, Request::Range, 300_000),
     case(20, Request::Range, 300_000),
     case(20, Request::Count, 1_000_000),
@@ -54,6 +56,7 @@ const CASES: [Case; 10] = [
     case(3, Request::CatchUp, 1_000_000),
     case(1, Request::HttpList, 300_000),
     case(30, Request::HttpList, 1_000_000),
+    case(20, Request::JsonRange, 100_000),
 ];
 
 impl Case {
@@ -76,6 +79,7 @@ impl Case {
         let keys = count(self.keys);
         let one = match self.request {
             Request::Range => format!("Range of {keys} keys"),
+            Request::JsonRange => format!("Range of {keys} keys as JSON"),
             Request::Count => format!("Count of {keys} keys"),
             Request::List => format!("List with limit {LIST_LIMIT} of {keys} keys"),
             Request::Delete => format!("DeleteRange of {keys} keys"),

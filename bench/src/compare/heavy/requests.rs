@@ -26,6 +26,8 @@ use super::fill::{END, Filled, PREFIX};
 pub const LIMIT: Duration = Duration::from_secs(60);
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
+/// A range from the key `\0` on.
+const ALL_AS_JSON: &str = r#"{"key":"AA==","range_end":"AA=="}"#;
 
 /// The results of a case's requests.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -68,7 +70,10 @@ async fn ask(case: Case, node: Address, client: usize, filled: Filled) -> Result
         Request::Revoke => revoke(&node, filled.lease).await,
         Request::LargeValues => write_large_values(&node, &filled.values, client).await,
         Request::CatchUp => catch_up(&node, &case).await,
-        Request::HttpList => http_list(&node).await,
+        Request::HttpList => {
+            over_http(&node, Method::GET, &format!("/v1/keys?prefix={PREFIX}&limit={HTTP_LIMIT}"), "").await
+        }
+        Request::JsonRange => over_http(&node, Method::POST, "/v3/kv/range", ALL_AS_JSON).await,
     }
 }
 
@@ -141,9 +146,8 @@ async fn catch_up(node: &Address, case: &Case) -> Result<()> {
     Ok(())
 }
 
-async fn http_list(node: &Address) -> Result<()> {
-    let path = format!("/v1/keys?prefix={PREFIX}&limit={HTTP_LIMIT}");
-    let reply = Link::open(node).await?.exchange(node.request(Method::GET, &path, Bytes::new())?).await?;
+async fn over_http(node: &Address, method: Method, path: &str, body: &'static str) -> Result<()> {
+    let reply = Link::open(node).await?.exchange(node.request(method, path, Bytes::from(body))?).await?;
     let (status, body) = (reply.status(), reply.body());
     ensure!(status == StatusCode::OK, "{status}: {}", String::from_utf8_lossy(body));
     Ok(())

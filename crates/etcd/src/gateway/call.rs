@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::json::Method;
-use super::reply;
+use super::{Gateway, reply};
 use crate::GRPC_TIMEOUT;
 use crate::direct::{NOT_COMPRESSED, PREFIX_BYTES};
 use bellwether_base::env::net::Remote;
@@ -124,10 +124,13 @@ fn invalid(error: &serde_json::Error) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+fn invalid_reply() -> Failure {
+    Failure::new(Status::internal("the service sent an invalid reply"))
+}
+
 /// Calls the method. `requests` are its messages, in gRPC frames.
-pub async fn call(
-    services: axum::Router,
-    method: Arc<Method>,
+pub(super) async fn call(
+    Gateway { services, method, converter, .. }: Gateway,
     parts: &Parts,
     requests: Body,
 ) -> Result<Response<Body>, Failure> {
@@ -144,14 +147,16 @@ pub async fn call(
     }
     let mut answers = Box::pin(messages_of(answer.into_body()));
     if method.answers_with_a_stream() {
-        let lines = answers.map(move |message| {
-            let line = match message.map(|message| method.decode(&message)) {
-                Ok(Some(json)) => format!("{{\"result\":{json}}}\n"),
-                Ok(None) => Failure::new(Status::internal("the service sent an invalid reply")).into_line(),
-                Err(status) => Failure::new(status).into_line(),
-            };
-            Ok::<_, Infallible>(line)
-        });
+        let lines = async_stream::stream! {
+            while let Some(message) = answers.next().await {
+                let json = match message {
+                    Ok(message) => converter.to_json(&method, message).await.ok_or_else(invalid_reply),
+                    Err(status) => Err(Failure::new(status)),
+                };
+                let line = json.map_or_else(Failure::into_line, |json| format!("{{\"result\":{json}}}\n"));
+                yield Ok::<_, Infallible>(line);
+            }
+        };
         let mut stream = reply(StatusCode::OK, Body::from_stream(lines));
         bellwether_api::unbuffered(stream.headers_mut());
         return Ok(stream);
@@ -160,7 +165,7 @@ pub async fn call(
         Some(message) => message.map_err(Failure::new)?,
         None => return Err(Failure::new(Status::internal("the service sent an empty reply"))),
     };
-    let json = method.decode(&message).unwrap_or_default();
+    let json = converter.to_json(&method, message).await.ok_or_else(invalid_reply)?;
     Ok(reply(StatusCode::OK, Body::from(json)))
 }
 

@@ -1,12 +1,15 @@
 //! Converts messages to JSON and back, by their descriptors.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
+use tokio::sync::Semaphore;
 
 use super::document::Document;
+use bellwether_api::long_reads::LONG_BYTES;
+use bellwether_base::env::Workers;
 use bellwether_etcd_api::ETCD_DESCRIPTORS;
 
 static POOL: LazyLock<DescriptorPool> =
@@ -75,11 +78,39 @@ impl Method {
     }
 
     /// Converts an encoded answer to JSON, with etcd's field names and without fields that are not set.
-    pub fn decode(&self, encoded: &[u8]) -> Option<String> {
+    fn decode(&self, encoded: &[u8]) -> Option<String> {
         let message = DynamicMessage::decode(self.descriptor.output(), encoded).ok()?;
         let mut json = serde_json::Serializer::new(Vec::new());
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
         message.serialize_with_options(&mut json, &options).ok()?;
         String::from_utf8(json.into_inner()).ok()
+    }
+}
+
+/// Converts answers to JSON. A range of 100,000 keys takes a fifth of a second and cannot be cut into steps, so
+/// long answers leave the serving thread. They are converted one at a time, which bounds their CPU and memory.
+#[derive(Clone)]
+pub struct Converter {
+    workers: Workers,
+    turn: Arc<Semaphore>,
+}
+
+impl Converter {
+    pub fn new(workers: Workers) -> Self {
+        Self { workers, turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// `None` if the answer is not a message of this method.
+    pub async fn to_json(&self, method: &Arc<Method>, answer: Bytes) -> Option<String> {
+        if answer.len() <= LONG_BYTES {
+            return method.decode(&answer);
+        }
+        let (method, turn) = (method.clone(), self.turn.clone().acquire_owned().await.ok()?);
+        // The worker holds the turn, because it goes on when the client hangs up.
+        let convert = move || {
+            let _turn = turn;
+            method.decode(&answer)
+        };
+        self.workers.run("json", convert).await.ok()?
     }
 }

@@ -26,10 +26,11 @@ use crate::calls::{CALLS, JSON_PREFIX as PREFIX, OLD_JSON_PREFIX as OLD_PREFIX};
 use bellwether_api::FromSocket;
 use bellwether_api::cors;
 use bellwether_api::limits::REQUEST_LIFE;
+use bellwether_base::env::Workers;
 use call::Failure;
-use json::Method;
 #[cfg(test)]
 pub use json::descriptors;
+use json::{Converter, Method};
 
 /// Bytes of JSON for each byte of a message. Base64 makes four bytes of three, and names and spaces need some
 /// room. A message that is slightly too large still reaches the service, which then says how large it may be.
@@ -39,16 +40,23 @@ const JSON_PER_MESSAGE: usize = 2;
 struct Gateway {
     services: axum::Router,
     method: Arc<Method>,
+    converter: Converter,
     max_body_bytes: usize,
 }
 
 /// One route for each path of the table, and an error in JSON for all other paths and methods.
-pub fn router(services: axum::Router, max_message_bytes: usize) -> axum::Router {
+pub fn router(services: axum::Router, workers: Workers, max_message_bytes: usize) -> axum::Router {
+    let converter = Converter::new(workers);
     let max_body_bytes = max_message_bytes * JSON_PER_MESSAGE;
     let paths = CALLS.iter().flat_map(|call| call.json.iter().map(move |path| (path, call.name)));
     let known = paths.filter_map(|(path, name)| Some((path, Method::find(name)?)));
     let router = known.fold(axum::Router::new(), |router, (path, method)| {
-        let gateway = Gateway { services: services.clone(), method: Arc::new(method), max_body_bytes };
+        let gateway = Gateway {
+            services: services.clone(),
+            method: Arc::new(method),
+            converter: converter.clone(),
+            max_body_bytes,
+        };
         let called = post(serve).options(preflight).fallback(wrong_method).with_state(gateway);
         router.route(path, called.clone()).route(&path.replacen(PREFIX, OLD_PREFIX, 1), called)
     });
@@ -66,7 +74,7 @@ pub fn router(services: axum::Router, max_message_bytes: usize) -> axum::Router 
 async fn serve(State(gateway): State<Gateway>, request: Request<Body>) -> Response<Body> {
     let (parts, body) = request.into_parts();
     let answer = match requests(&gateway, &parts, body).await {
-        Ok(requests) => call::call(gateway.services, gateway.method, &parts, requests).await,
+        Ok(requests) => call::call(gateway, &parts, requests).await,
         Err(failure) => Err(failure),
     };
     answer.unwrap_or_else(Failure::into_response)
@@ -139,7 +147,7 @@ mod tests {
         for path in ["/v3/watch", "/v3/lease/keepalive"] {
             let silent = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(path).body(silent).expect("a request");
-            let answer = router(axum::Router::new(), 1000).oneshot(request);
+            let answer = router(axum::Router::new(), Workers::Threads, 1000).oneshot(request);
             let answer = tokio::time::timeout(2 * REQUEST_LIFE, answer).await.expect("an answer in time");
             assert_eq!(answer.expect("infallible").status(), StatusCode::REQUEST_TIMEOUT, "{path}");
         }

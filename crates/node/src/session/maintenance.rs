@@ -7,7 +7,7 @@ use crate::membership::changes::MembersChanged;
 use crate::peers::Running;
 use crate::requests::Kind;
 use crate::writes::formats::LogFormats;
-use bellwether_base::env::threads;
+use bellwether_base::env::{Workers, threads};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{self, command::Op};
@@ -168,6 +168,11 @@ impl Session {
         let store = node.store.clone();
         let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
         hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| failed(error, at))
+    }
+
+    /// The workers, for a protocol's own long computations.
+    pub fn workers(&self) -> &Workers {
+        &self.node().world.workers
     }
 
     /// Checks the health of this process. The check runs on the core thread, because that thread
