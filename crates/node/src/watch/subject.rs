@@ -198,9 +198,11 @@ mod tests {
         prop_oneof![
             key().prop_map(KeyRange::One),
             key().prop_map(KeyRange::From),
-            (key(), key())
-                .prop_filter("not empty", |(a, b)| a < b)
-                .prop_map(|(a, b)| KeyRange::Between(a, b)),
+            (key(), key()).prop_map(|(a, b)| match a.cmp(&b) {
+                Ordering::Less => KeyRange::Between(a, b),
+                Ordering::Equal => KeyRange::One(a),
+                Ordering::Greater => KeyRange::Between(b, a),
+            }),
         ]
     }
 
@@ -216,25 +218,23 @@ mod tests {
     proptest! {
         #[test]
         fn exactly_the_groups_of_a_key_are_found(
-            subjects in proptest::collection::vec(subject(), 0..40),
-            gone in proptest::collection::vec(any::<proptest::sample::Index>(), 0..20),
-            keys in proptest::collection::vec(key(), 1..10),
+            steps in proptest::collection::vec((subject(), any::<Option<proptest::sample::Index>>(), key()), 0..200),
         ) {
             let mut all = Subjects::default();
             let mut there: Vec<(usize, Arc<Subject>)> = Vec::new();
-            for (group, subject) in subjects.into_iter().map(Arc::new).enumerate() {
-                if all.group(&subject).is_none() {
+            for (group, (subject, gone, key)) in steps.into_iter().enumerate() {
+                let subject = Arc::new(subject);
+                let known = there.iter().find(|(_, other)| *other == subject).map(|(group, _)| *group);
+                prop_assert_eq!(all.group(&subject), known);
+                if known.is_none() {
                     all.insert(&subject, group);
                     there.push((group, subject));
                 }
-            }
-            for index in gone {
-                if !there.is_empty() {
+                if let Some(index) = gone {
                     let (_, subject) = there.swap_remove(index.index(there.len()));
                     all.remove(&subject);
                 }
-            }
-            for key in keys {
+
                 let mut found = Vec::new();
                 all.find(&key, &mut found);
                 found.sort_unstable();
