@@ -1,6 +1,7 @@
 //! Hands changes from the store to watchers of one key.
 
 use bellwether_base::types::LogId;
+use bellwether_node::config::Memory;
 use bellwether_node::watch::{Delivery, Hub, Subject, WatchSpec, WatchStream, limits::Limits};
 use bellwether_store::KeyRange;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ impl Watched {
     /// Opens a separate stream for each watcher.
     pub fn by(watchers: usize) -> Self {
         let fed = Fed::empty();
-        let hub = Hub::new(fed.store.clone(), Arc::default(), Limits::new(PROGRESS_INTERVAL));
+        let hub = Hub::new(fed.store.clone(), Arc::default(), Limits::new(&Memory::FULL, PROGRESS_INTERVAL));
         let applied = watch::Sender::new(None);
         let (feed, changes) = (hub.clone(), applied.subscribe());
         fed.runtime.spawn(async move { feed.feed(changes, || true).await });

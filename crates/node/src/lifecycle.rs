@@ -136,7 +136,7 @@ impl Node {
             false => Faults::default(),
         };
         let health = Arc::new(Health::new(identity.alarm.clone()));
-        let limits = watch::limits::Limits::within(&config.memory, config.watch_progress_interval);
+        let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
         let config = Arc::new(config);
         let local = Arc::new(LocalNode {

@@ -52,12 +52,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits of a node without a limit of memory.
-    pub fn new(progress_interval: Duration) -> Self {
-        Self::within(&Memory::FULL, progress_interval)
-    }
-
-    pub fn within(memory: &Memory, progress_interval: Duration) -> Self {
+    pub fn new(memory: &Memory, progress_interval: Duration) -> Self {
         Self {
             streams: MAX_STREAMS,
             watches_per_stream: MAX_WATCHES_PER_STREAM,

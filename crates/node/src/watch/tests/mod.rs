@@ -23,7 +23,7 @@ use bellwether_store::KeyRange;
 
 impl Default for Limits {
     fn default() -> Self {
-        Self::new(Duration::from_secs(600))
+        Self::new(&crate::config::Memory::FULL, Duration::from_secs(600))
     }
 }
 
