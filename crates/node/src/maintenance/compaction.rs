@@ -14,8 +14,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
-
 use crate::config::Config;
 use crate::lease_clock::LeaseClock;
 use crate::writes::Writes;
@@ -119,8 +117,7 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
     if retention.is_for_ever() {
         return;
     }
-    let mut ticks = tokio::time::interval(LOOK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = consensus.ticks(LOOK);
     loop {
         ticks.tick().await;
         if consensus.role() != Role::Leader {

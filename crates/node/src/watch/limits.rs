@@ -7,8 +7,8 @@ use bellwether_store::PageLimit;
 
 /// Streams open at the same time. Each is an HTTP/2 stream with its own buffers, about 10 KiB.
 pub const MAX_STREAMS: usize = 10_000;
-/// Watches on one stream, where an etcd client puts all of its own. Closing a stream with this many holds up the
-/// others for a tenth of a second.
+/// Watches on one stream, where an etcd client puts all of its own. Closing a stream removes all its watches
+/// under one lock, while the other streams wait.
 pub const MAX_WATCHES_PER_STREAM: usize = 100_000;
 /// The keys and range ends of all watches together may have this many bytes for each watch that the node allows,
 /// but at least [`MIN_KEY_BYTES`].

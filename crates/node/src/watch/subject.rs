@@ -172,6 +172,9 @@ impl Subjects {
         let before = found.len();
         found.extend(exact.filter(|(subject, _)| subject.range == range).map(|(_, group)| group));
         found[before..].sort_unstable();
+        if self.ranges.is_empty() {
+            return;
+        }
 
         let around = Edge::both(&Arc::new(Subject { range, puts: true, deletes: true, previous: false }));
         found.extend(
