@@ -63,7 +63,11 @@ export class Tape {
   /** Shows the moment after this step. Step 0 is the beginning. */
   goTo(step) {
     if (step <= this.step) this.#rewind();
-    if (step === 0) return this.runTo(this.begin);
+    if (step === 0) {
+      // The first step may have the time of the beginning.
+      while (this.#heard !== this.steps[0] && this.#events[this.#heard]?.at <= this.begin) this.#tellNext();
+      return;
+    }
     while (this.#heard < this.steps[step - 1]) this.#tellNext();
     // Only the messages of the last step are drawn.
     jump();

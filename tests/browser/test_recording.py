@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import contextmanager
 
 import pytest
 from playwright.sync_api import expect
@@ -48,17 +49,31 @@ def check_order(told, winner, voter):
     assert places == sorted(places), told
 
 
-def put_ahead(file, name, ms):
-    """Changes the recording as if the clock of this member were ahead."""
+@contextmanager
+def events_of(file):
+    """Yields the events of a saved recording, and writes their changes back."""
     head, rest = file.read_text().split('id="recording">')
     lines, tail = rest.split("</script>", 1)
     events = [json.loads(line) for line in lines.splitlines()]
-    url = next(one["url"] for one in events if one["event"] == "node" and one["data"]["nodeId"] == name)
-    for event in events:
-        if event["url"] == url and event["event"] in ("asked", "vote", "told"):
-            event["data"]["ms"] += ms
+    yield events
     changed = "\n".join(json.dumps(event).replace("<", "\\u003c") for event in events)
     file.write_text(f'{head}id="recording">{changed}</script>{tail}')
+
+
+def put_ahead(file, name, ms):
+    """Changes the recording as if the clock of this member were ahead."""
+    with events_of(file) as events:
+        url = next(one["url"] for one in events if one["event"] == "node" and one["data"]["nodeId"] == name)
+        for event in events:
+            if event["url"] == url and event["event"] in ("asked", "vote", "told"):
+                event["data"]["ms"] += ms
+
+
+def tell_at_the_beginning(file, line):
+    """Adds a line of a member's log that arrives together with the first report."""
+    with events_of(file) as events:
+        place = next(place for place, one in enumerate(events) if one["event"] == "node")
+        events.insert(place + 1, {**events[place], "event": "told", "data": {"line": line}})
 
 
 @pytest.mark.expects("net::ERR_")
@@ -75,10 +90,12 @@ def test_causes_come_before_effects_and_one_can_go_back(page, cluster, tmp_path)
         page.get_by_role("button", name="Save as a file").click()
     file = tmp_path / "recording.html"
     download.value.save_as(file)
+    tell_at_the_beginning(file, "The first line")
     for ahead in [0, 5000]:
         put_ahead(file, new, ahead)
         page.goto(file.as_uri())
         told = steps(page)
+        assert told[0].endswith("The first line")
         check_order(told, new, voter)
     leads = next(place for place, text in enumerate(told) if "Became LEADER" in text)
     page.get_by_role("slider", name="Event").fill(str(leads + 1))
