@@ -24,7 +24,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_store::{Store, Users};
 
-use super::login_throttle::{Guessing, Turn};
+use super::login_throttle::{LoginThrottle, Turn};
 use super::tokens::{KEY_BYTES, Proof, Tokens};
 use super::{Caller, ReadOptions, Session};
 
@@ -50,7 +50,7 @@ pub struct Logins {
     tokens: Tokens,
     /// Checked logins, by a hash of their credentials.
     known: Cache<[u8; KEY_BYTES], Arc<Login>>,
-    guessing: Guessing,
+    throttle: LoginThrottle,
     key: [u8; KEY_BYTES],
 }
 
@@ -96,7 +96,7 @@ impl Logins {
             workers: world.workers.clone(),
             tokens: Tokens { ttl: config.auth_token_ttl, jwt: world.security.tokens.clone() },
             known: Cache::new(MAX_KNOWN),
-            guessing: Guessing::default(),
+            throttle: LoginThrottle::default(),
             key: random::bytes(),
         }
     }
@@ -113,7 +113,7 @@ impl Logins {
             return Err(Unauthorized::NotEnabled.into());
         }
         let hash = users.user(name).map(|user| user.password_hash.clone()).unwrap_or_default();
-        let turn = self.guessing.turn(name, from, &*self.clock).await?;
+        let turn = self.throttle.turn(name, from, &*self.clock).await?;
         let comparing = self.clone().compare(turn, (name.to_owned(), password.to_owned()), hash, from);
         // The comparison goes on if the caller gives up. Otherwise many clients that connect and
         // leave could have all their passwords compared at the same time.
@@ -132,10 +132,14 @@ impl Logins {
         hash: String,
         from: Option<IpAddr>,
     ) -> Result<bool> {
-        let compared = self.workers.run_in_background("password", move || fits(&password, &hash)).await;
+        let job = move || fits(&password, &hash);
+        let compared = match turn.is_guesser {
+            true => self.workers.run_in_background("password", job).await,
+            false => self.workers.run("password", job).await,
+        };
         let fits = compared.map_err(|error| Error::Failed { why: error.to_string() })?;
         if !fits {
-            self.guessing.note(&name, from, self.clock.now_ms());
+            self.throttle.note(&name, from, self.clock.now_ms());
             tracing::warn!(user = name, from = from.map(tracing::field::display), "Login failed");
             tokio::time::sleep(turn.pause).await;
         }

@@ -7,7 +7,8 @@
 //! - `everybody`: all other clients.
 //!
 //! After a wrong password, the answer is delayed, and the next client of that queue waits for that
-//! long. So a guesser is slow and uses only a part of one core.
+//! long. So a guesser is slow and uses only a part of one core. Its passwords are also compared with low
+//! priority, but those of the other queues are not: on a busy machine, an honest login would time out.
 //!
 //! Example: a client at 10.0.0.1 guesses alice's password and waits in `guessers` after each
 //! attempt. Alice logs in from 10.0.0.2 and uses `guessed_users`, so she does not wait behind the
@@ -37,17 +38,17 @@ const MAX_WAITING: usize = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The latest wrong passwords, and the queues in which clients wait for a comparison.
-pub struct Guessing {
+pub struct LoginThrottle {
     /// The time of the last wrong password for each user, and for each address below.
     users: Cache<String, u64>,
     addresses: Cache<IpAddr, u64>,
-    everybody: Line,
-    guessed_users: Line,
-    guessers: Line,
+    everybody: Queue,
+    guessed_users: Queue,
+    guessers: Queue,
 }
 
 /// A queue that lets one password at a time be compared.
-struct Line {
+struct Queue {
     turn: Arc<Semaphore>,
     waiting: Semaphore,
     pause: Duration,
@@ -58,47 +59,50 @@ pub struct Turn {
     _permit: OwnedSemaphorePermit,
     /// Delay of the answer if the password is wrong.
     pub pause: Duration,
+    /// Whether the client's address sent a wrong password lately.
+    pub is_guesser: bool,
 }
 
-impl Default for Guessing {
+impl Default for LoginThrottle {
     fn default() -> Self {
         Self {
             users: Cache::new(MAX_GUESSED),
             addresses: Cache::new(MAX_GUESSED),
-            everybody: Line::new(FIRST_PAUSE),
-            guessed_users: Line::new(PAUSE),
-            guessers: Line::new(PAUSE),
+            everybody: Queue::new(FIRST_PAUSE),
+            guessed_users: Queue::new(PAUSE),
+            guessers: Queue::new(PAUSE),
         }
     }
 }
 
-impl Line {
+impl Queue {
     fn new(pause: Duration) -> Self {
         Self { turn: Arc::new(Semaphore::new(1)), waiting: Semaphore::new(MAX_WAITING), pause }
     }
 }
 
-impl Guessing {
+impl LoginThrottle {
     /// Waits until a password for this user from this address may be compared.
     pub async fn turn(&self, name: &str, from: Option<IpAddr>, clock: &dyn Clock) -> Result<Turn> {
         let from = from.map(network_of);
         loop {
-            let line = self.line(name, from, clock.now_ms());
-            let Ok(_waiting) = line.waiting.try_acquire() else {
+            let queue = self.queue(name, from, clock.now_ms());
+            let Ok(_waiting) = queue.waiting.try_acquire() else {
                 let why = "too many logins are waiting".to_owned();
                 return Err(Error::Overloaded { why, retry_after: RETRY_AFTER });
             };
-            let permit = line.turn.clone().acquire_owned().await;
+            let permit = queue.turn.clone().acquire_owned().await;
             let permit = permit.map_err(|error| Error::Failed { why: error.to_string() })?;
             // The address may have sent a wrong password while this client waited, which moves the
             // client to another queue.
-            if std::ptr::eq(line, self.line(name, from, clock.now_ms())) {
-                return Ok(Turn { _permit: permit, pause: line.pause });
+            if std::ptr::eq(queue, self.queue(name, from, clock.now_ms())) {
+                let is_guesser = std::ptr::eq(queue, &self.guessers);
+                return Ok(Turn { _permit: permit, pause: queue.pause, is_guesser });
             }
         }
     }
 
-    fn line(&self, name: &str, from: Option<IpAddr>, now_ms: u64) -> &Line {
+    fn queue(&self, name: &str, from: Option<IpAddr>, now_ms: u64) -> &Queue {
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < GUESSING_MS;
         if from.and_then(|from| self.addresses.get(&from)).is_some_and(is_recent) {
             &self.guessers
@@ -141,16 +145,16 @@ mod tests {
 
     #[test]
     fn who_guesses_stands_in_another_line_than_who_is_guessed_at() {
-        let guessing = Guessing::default();
+        let throttle = LoginThrottle::default();
         let (guesser, other) = (address("2001:db8::1"), address("10.0.0.1"));
-        guessing.note("alice", guesser, 5);
-        let is = |name, from: Option<IpAddr>, now_ms, line| {
-            std::ptr::eq(guessing.line(name, from.map(network_of), now_ms), line)
+        throttle.note("alice", guesser, 5);
+        let is = |name, from: Option<IpAddr>, now_ms, queue| {
+            std::ptr::eq(throttle.queue(name, from.map(network_of), now_ms), queue)
         };
-        assert!(is("alice", guesser, 6, &guessing.guessers) && is("bob", guesser, 6, &guessing.guessers));
-        assert!(is("bob", address("2001:db8::2"), 6, &guessing.guessers), "the same network");
-        assert!(is("alice", other, 6, &guessing.guessed_users) && is("bob", other, 6, &guessing.everybody));
-        assert!(is("alice", guesser, 5 + GUESSING_MS, &guessing.everybody), "it is forgotten");
+        assert!(is("alice", guesser, 6, &throttle.guessers) && is("bob", guesser, 6, &throttle.guessers));
+        assert!(is("bob", address("2001:db8::2"), 6, &throttle.guessers), "the same network");
+        assert!(is("alice", other, 6, &throttle.guessed_users) && is("bob", other, 6, &throttle.everybody));
+        assert!(is("alice", guesser, 5 + GUESSING_MS, &throttle.everybody), "it is forgotten");
         assert_eq!(address("::ffff:10.0.0.1").map(network_of), other);
     }
 
@@ -158,15 +162,16 @@ mod tests {
     /// out to be wrong, the others must move.
     #[tokio::test]
     async fn who_guesses_leaves_the_line_of_the_others() {
-        let (guessing, guesser) = (Guessing::default(), address("10.0.0.1"));
-        let first = guessing.turn("alice", guesser, &SystemClock).await.expect("a turn");
-        let mut next = pin!(guessing.turn("bob", guesser, &SystemClock));
+        let (throttle, guesser) = (LoginThrottle::default(), address("10.0.0.1"));
+        let first = throttle.turn("alice", guesser, &SystemClock).await.expect("a turn");
+        let mut next = pin!(throttle.turn("bob", guesser, &SystemClock));
         let waits = poll_fn(|context| Poll::Ready(next.as_mut().poll(context).is_pending()));
         assert!(waits.await);
-        guessing.note("alice", guesser, SystemClock.now_ms());
+        throttle.note("alice", guesser, SystemClock.now_ms());
         drop(first);
-        assert_eq!(next.await.expect("a turn").pause, PAUSE);
-        let other = guessing.turn("bob", address("10.0.0.2"), &SystemClock).await.expect("a turn");
-        assert_eq!(other.pause, FIRST_PAUSE);
+        let next = next.await.expect("a turn");
+        assert_eq!((next.pause, next.is_guesser), (PAUSE, true));
+        let other = throttle.turn("bob", address("10.0.0.2"), &SystemClock).await.expect("a turn");
+        assert_eq!((other.pause, other.is_guesser), (FIRST_PAUSE, false));
     }
 }
