@@ -202,12 +202,7 @@ impl ApiError {
     }
 
     pub fn of_read(error: ReadError, asked: Option<Revision>) -> Self {
-        let asked = asked.unwrap_or_default();
-        Self::from(match error {
-            ReadError::Compacted { oldest } => Error::Compacted { asked, oldest },
-            ReadError::Future { current } => Error::FutureRevision { asked, current },
-            ReadError::Failed(why) => Error::Failed { why },
-        })
+        Self::from(error.at(asked))
     }
 
     /// Adds the key to the refusal of a write whose condition failed.

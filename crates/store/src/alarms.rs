@@ -4,7 +4,7 @@
 //!
 //! Alarms are replicated, so every member refuses the same commands at the same place in the log. A
 //! node can also detect a problem itself, such as a full disk or a state that differs. Such a
-//! problem concerns only that node, and `node::upkeep` handles it.
+//! problem concerns only that node, and `node::maintenance` handles it.
 
 use std::sync::Arc;
 

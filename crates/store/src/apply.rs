@@ -16,10 +16,11 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
 use super::index::{Key, Latest};
+use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 use super::row::{Row, RowId, TailRow};
 use super::state::{StoreState, read_row};
 use super::table::invalid;
-use super::types::{KeyRange, KeyValue, Lease, Reply};
+use super::types::{KeyRange, KeyValue, Lease};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::precondition::Is;
@@ -125,9 +126,10 @@ impl<'a> Applying<'a> {
             Some(Op::LeaseRevoke(revoke)) => self.revoke(revoke.id),
             Some(Op::LeaseExpire(expire)) => self.expire(expire),
             Some(Op::LeaseTick(_)) => Ok(Reply::Ticked { revision: self.revision }),
-            Some(Op::SetAlarm(alarm)) => {
-                Ok(Reply::AlarmSet { changed: self.applied.alarms.set(alarm), revision: self.revision })
-            }
+            Some(Op::SetAlarm(alarm)) => Ok(Reply::AlarmSet(AlarmSet {
+                changed: self.applied.alarms.set(alarm),
+                revision: self.revision,
+            })),
             Some(Op::ChangeUsers(change)) => Ok(match self.applied.users.change(change) {
                 Ok(()) => Reply::UsersChanged { revision: self.revision },
                 Err(why) => Reply::Refused { why: Refusal::Unauthorized(why) },
@@ -193,7 +195,7 @@ impl<'a> Applying<'a> {
         self.revision = id.revision;
         let Latest { create_revision, version, .. } = next;
         let previous = old.filter(|_| put.prev_kv);
-        Ok(Reply::Put { revision: self.revision, create_revision, version, previous })
+        Ok(Reply::Put(PutDone { revision: self.revision, create_revision, version, previous }))
     }
 
     /// Adds to the integer that the key holds. The key keeps its lease.
@@ -218,8 +220,8 @@ impl<'a> Applying<'a> {
         let text = value.to_string().into();
         let put = Put { key: key.clone(), value: text, ignore_lease: true, ..Put::default() };
         Ok(match self.put(&put, None, making)? {
-            Reply::Put { revision, create_revision, version, .. } => {
-                Reply::Incremented { revision, create_revision, version, value }
+            Reply::Put(PutDone { revision, create_revision, version, .. }) => {
+                Reply::Incremented(Incremented { revision, create_revision, version, value })
             }
             other => other,
         })
@@ -237,7 +239,11 @@ impl<'a> Applying<'a> {
         }
         let row = latest.map(|latest| (delete.key.clone(), latest.id));
         let previous = self.delete_rows(row.into_iter().collect(), delete.prev_kv, making)?;
-        Ok(Reply::Deleted { revision: self.revision, deleted: u64::from(latest.is_some()), previous })
+        Ok(Reply::Deleted(Deleted {
+            revision: self.revision,
+            deleted: u64::from(latest.is_some()),
+            previous,
+        }))
     }
 
     pub fn delete_range(&mut self, delete: &Delete, making: &mut Making) -> io::Result<Reply> {
@@ -259,7 +265,11 @@ impl<'a> Applying<'a> {
                 io::Result::Ok(id)
             })?;
             if deleted == 0 {
-                return Ok(Reply::Deleted { revision: self.revision, deleted: rows as u64, previous });
+                return Ok(Reply::Deleted(Deleted {
+                    revision: self.revision,
+                    deleted: rows as u64,
+                    previous,
+                }));
             }
             self.worked(deleted);
         }
@@ -304,7 +314,7 @@ impl<'a> Applying<'a> {
             return Reply::Refused { why: Refusal::LeaseExists };
         }
         self.leases.put(grant.id, grant.ttl_s);
-        Reply::Lease { revision: self.revision, ttl_s: grant.ttl_s }
+        Reply::Lease(Granted { revision: self.revision, ttl_s: grant.ttl_s })
     }
 
     fn renew(&mut self, id: i64) -> Reply {
@@ -312,7 +322,7 @@ impl<'a> Applying<'a> {
             return Reply::Refused { why: Refusal::LeaseNotFound };
         };
         self.leases.put(id, ttl_s);
-        Reply::Lease { revision: self.revision, ttl_s }
+        Reply::Lease(Granted { revision: self.revision, ttl_s })
     }
 
     fn revoke(&mut self, id: i64) -> io::Result<Reply> {

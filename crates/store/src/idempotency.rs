@@ -26,8 +26,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 
 use super::apply::Applying;
+use super::reply::Reply;
 use super::table::invalid;
-use super::types::Reply;
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::{Command, Idempotency};
 use bellwether_base::proto::peer;

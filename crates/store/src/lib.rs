@@ -68,6 +68,7 @@ mod range;
 mod read;
 mod rebuild;
 mod recent;
+mod reply;
 mod row;
 mod scan;
 mod snapshot;
@@ -102,11 +103,12 @@ pub use follow::HistoryReader;
 pub use found::FoundTable;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use range::{Pace, RangeRead};
+pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
 pub use times::Times;
 pub use types::{
     AppliedMembership, AppliedState, Change, HistoryPage, HistoryRow, KeyHistory, KeyRange, KeyValue,
-    KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, Reply, RevisionBounds, Sort, SortBy,
+    KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,
     StoreStats,
 };
 pub use users::{Access, ROOT, Users, Who};

@@ -23,11 +23,10 @@ use super::apply::{Applying, KEYS_A_STEP, Making};
 use super::index::Latest;
 use super::pins::Pin;
 use super::range::{Pace, RangeRead};
+use super::reply::Reply;
 use super::scan::Scan;
 use super::state::{SharedStore, StoreState};
-use super::types::{
-    KeyRange, KeyValue, RangeQuery, RangeResult, ReadError, Reply, RevisionBounds, Sort, SortBy,
-};
+use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::compare::With;
 use bellwether_base::proto::log::txn_op::Op;

@@ -1,4 +1,4 @@
-//! Types at the store's interface: values, queries and replies, without logic.
+//! Types at the store's interface: values, queries and their results.
 
 use std::ops::Bound;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::alarms::Alarms;
 use super::row::RowId;
 use super::users::Users;
-use bellwether_base::error::Refusal;
+use bellwether_base::error::Error;
 use bellwether_base::types::{LogId, Revision};
 
 /// One version of one key.
@@ -23,84 +23,6 @@ pub struct KeyValue {
     pub lease: i64,
 }
 
-/// The result of one command. `revision` is always the store's revision after the command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    Put {
-        revision: Revision,
-        create_revision: Revision,
-        version: u64,
-        /// Set only if the command asked for the previous value.
-        previous: Option<KeyValue>,
-    },
-    /// `revision` is a new one only if something was deleted.
-    Deleted {
-        revision: Revision,
-        /// The number of deleted keys.
-        deleted: u64,
-        /// Set only if the command asked for the previous values.
-        previous: Vec<KeyValue>,
-    },
-    Incremented {
-        revision: Revision,
-        create_revision: Revision,
-        version: u64,
-        /// The sum.
-        value: i64,
-    },
-    Txn {
-        revision: Revision,
-        /// Whether the comparisons held, so that the first branch was carried out.
-        succeeded: bool,
-        /// One reply for each operation of that branch.
-        replies: Vec<Reply>,
-    },
-    /// The result of a read within a transaction.
-    Range(RangeResult),
-    Compacted {
-        revision: Revision,
-    },
-    /// The lease was granted or renewed, and has its whole time to live.
-    Lease {
-        revision: Revision,
-        ttl_s: i64,
-    },
-    /// The leases ended, and their keys are deleted.
-    LeasesEnded {
-        revision: Revision,
-    },
-    /// The lease clock has moved.
-    Ticked {
-        revision: Revision,
-    },
-    /// Nothing changed. The nodes will compare their states right after this entry.
-    Marked {
-        revision: Revision,
-    },
-    /// An alarm was raised or cleared.
-    AlarmSet {
-        revision: Revision,
-        /// False if the alarm was already in that state.
-        changed: bool,
-    },
-    /// Users, roles or the authentication switch were changed.
-    UsersChanged {
-        revision: Revision,
-    },
-    /// Nothing changed, because the precondition does not hold. `current` is the key's modification
-    /// revision, or `None` if the key does not exist.
-    PreconditionFailed {
-        current: Option<Revision>,
-        revision: Revision,
-    },
-    /// Nothing changed, because the command cannot be carried out on the current state.
-    Refused {
-        why: Refusal,
-    },
-    /// Nothing changed, because the command is a repetition. This is the answer to the first one.
-    Replayed(Box<Reply>),
-}
-
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     #[error("compacted")]
@@ -109,6 +31,18 @@ pub enum ReadError {
     Future { current: Revision },
     #[error("{0}")]
     Failed(String),
+}
+
+impl ReadError {
+    /// The error for the caller, who wanted to read the revision `asked`.
+    pub fn at(self, asked: Option<Revision>) -> Error {
+        let asked = asked.unwrap_or_default();
+        match self {
+            Self::Compacted { oldest } => Error::Compacted { asked, oldest },
+            Self::Future { current } => Error::FutureRevision { asked, current },
+            Self::Failed(why) => Error::Failed { why },
+        }
+    }
 }
 
 /// A half-open range of keys.

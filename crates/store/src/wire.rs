@@ -1,6 +1,6 @@
 //! Encodes the store's replies for another node and for the table, and decodes them.
 
-use crate::{KeyValue, RangeResult, Reply};
+use crate::{AlarmSet, Deleted, Granted, Incremented, KeyValue, PutDone, RangeResult, Reply};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::{AlarmKind, Unauthorized};
 use bellwether_base::proto::peer::refusal::Why;
@@ -12,15 +12,15 @@ use bellwether_etcd_api::mvccpb;
 impl From<Reply> for pb::Reply {
     fn from(reply: Reply) -> Self {
         let (revision, result) = match reply {
-            Reply::Put { revision, create_revision, version, previous } => {
+            Reply::Put(PutDone { revision, create_revision, version, previous }) => {
                 let previous = previous.map(pb::KeyValue::from);
                 (revision, Kind::Put(pb::PutDone { create_revision, version, previous }))
             }
-            Reply::Deleted { revision, deleted, previous } => {
+            Reply::Deleted(Deleted { revision, deleted, previous }) => {
                 let previous = previous.into_iter().map(pb::KeyValue::from).collect();
                 (revision, Kind::Delete(pb::DeleteDone { deleted, previous }))
             }
-            Reply::Incremented { revision, create_revision, version, value } => {
+            Reply::Incremented(Incremented { revision, create_revision, version, value }) => {
                 (revision, Kind::Incremented(pb::IncrementDone { create_revision, version, value }))
             }
             Reply::Txn { revision, succeeded, replies } => {
@@ -32,11 +32,11 @@ impl From<Reply> for pb::Reply {
                 (revision, Kind::Range(pb::RangeDone { kvs, count: count as u64, more }))
             }
             Reply::Compacted { revision } => (revision, Kind::Compacted(Done {})),
-            Reply::Lease { revision, ttl_s } => (revision, Kind::LeaseTtlS(ttl_s)),
+            Reply::Lease(Granted { revision, ttl_s }) => (revision, Kind::LeaseTtlS(ttl_s)),
             Reply::LeasesEnded { revision } => (revision, Kind::LeasesEnded(Done {})),
             Reply::Ticked { revision } => (revision, Kind::Ticked(Done {})),
             Reply::Marked { revision } => (revision, Kind::Marked(Done {})),
-            Reply::AlarmSet { revision, changed } => (revision, Kind::AlarmSet(changed)),
+            Reply::AlarmSet(AlarmSet { revision, changed }) => (revision, Kind::AlarmSet(changed)),
             Reply::UsersChanged { revision } => (revision, Kind::UsersChanged(Done {})),
             Reply::PreconditionFailed { current, revision } => {
                 (revision, Kind::PreconditionFailed(current.unwrap_or(0)))
@@ -65,13 +65,15 @@ fn decode_reply(message: pb::Reply) -> Option<Reply> {
     let revision = message.revision;
     Some(match message.result? {
         Kind::Put(pb::PutDone { create_revision, version, previous }) => {
-            Reply::Put { revision, create_revision, version, previous: previous.map(KeyValue::from) }
+            Reply::Put(PutDone { revision, create_revision, version, previous: previous.map(KeyValue::from) })
         }
-        Kind::Delete(pb::DeleteDone { deleted, previous }) => {
-            Reply::Deleted { revision, deleted, previous: previous.into_iter().map(KeyValue::from).collect() }
-        }
+        Kind::Delete(pb::DeleteDone { deleted, previous }) => Reply::Deleted(Deleted {
+            revision,
+            deleted,
+            previous: previous.into_iter().map(KeyValue::from).collect(),
+        }),
         Kind::Incremented(pb::IncrementDone { create_revision, version, value }) => {
-            Reply::Incremented { revision, create_revision, version, value }
+            Reply::Incremented(Incremented { revision, create_revision, version, value })
         }
         Kind::Txn(pb::TxnDone { succeeded, replies }) => {
             let replies = replies.into_iter().map(decode_reply).collect::<Option<_>>()?;
@@ -80,9 +82,9 @@ fn decode_reply(message: pb::Reply) -> Option<Reply> {
         Kind::Range(range) => Reply::Range(decode_range(range, revision)),
         Kind::Compacted(Done {}) => Reply::Compacted { revision },
         Kind::Marked(Done {}) => Reply::Marked { revision },
-        Kind::AlarmSet(changed) => Reply::AlarmSet { revision, changed },
+        Kind::AlarmSet(changed) => Reply::AlarmSet(AlarmSet { revision, changed }),
         Kind::UsersChanged(Done {}) => Reply::UsersChanged { revision },
-        Kind::LeaseTtlS(ttl_s) => Reply::Lease { revision, ttl_s },
+        Kind::LeaseTtlS(ttl_s) => Reply::Lease(Granted { revision, ttl_s }),
         Kind::LeasesEnded(Done {}) => Reply::LeasesEnded { revision },
         Kind::Ticked(Done {}) => Reply::Ticked { revision },
         Kind::PreconditionFailed(current) => {
@@ -177,17 +179,17 @@ mod tests {
         let range = RangeResult { kvs: vec![kv.clone()], count: 7, more: true, revision: 9 };
         let refused = |why| Reply::Refused { why };
         vec![
-            Reply::Put { revision: 4, create_revision: 2, version: 3, previous: Some(kv.clone()) },
-            Reply::Deleted { revision: 4, deleted: 1, previous: vec![kv] },
-            Reply::Incremented { revision: 4, create_revision: 2, version: 3, value: -5 },
+            Reply::Put(PutDone { revision: 4, create_revision: 2, version: 3, previous: Some(kv.clone()) }),
+            Reply::Deleted(Deleted { revision: 4, deleted: 1, previous: vec![kv] }),
+            Reply::Incremented(Incremented { revision: 4, create_revision: 2, version: 3, value: -5 }),
             Reply::Range(range),
             Reply::Replayed(Box::new(Reply::Compacted { revision: 5 })),
             Reply::Compacted { revision: 5 },
-            Reply::Lease { revision: 5, ttl_s: 60 },
+            Reply::Lease(Granted { revision: 5, ttl_s: 60 }),
             Reply::LeasesEnded { revision: 6 },
             Reply::Ticked { revision: 6 },
             Reply::Marked { revision: 6 },
-            Reply::AlarmSet { revision: 6, changed: true },
+            Reply::AlarmSet(AlarmSet { revision: 6, changed: true }),
             Reply::UsersChanged { revision: 6 },
             Reply::PreconditionFailed { current: None, revision: 6 },
             Reply::PreconditionFailed { current: Some(5), revision: 6 },

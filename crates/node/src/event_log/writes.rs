@@ -15,7 +15,7 @@ use super::list;
 use bellwether_base::proto::log::{Command, Delete, Increment, Put, command};
 use bellwether_base::types::{LogId, Revision};
 use bellwether_raft::Consensus;
-use bellwether_store::Reply;
+use bellwether_store::{Deleted, Incremented, PutDone, Reply};
 
 /// The log target of these lines, at level debug.
 pub const TARGET: &str = "bellwether::writes";
@@ -116,8 +116,10 @@ fn how_far(consensus: &Consensus, at: LogId) -> String {
 /// The revision that the command created, if it changed something.
 fn changed(reply: &Reply) -> Option<Revision> {
     match reply {
-        Reply::Put { revision, .. } | Reply::Incremented { revision, .. } => Some(*revision),
-        Reply::Deleted { revision, deleted, .. } => (*deleted > 0).then_some(*revision),
+        Reply::Put(PutDone { revision, .. }) | Reply::Incremented(Incremented { revision, .. }) => {
+            Some(*revision)
+        }
+        Reply::Deleted(Deleted { revision, deleted, .. }) => (*deleted > 0).then_some(*revision),
         Reply::Txn { revision, replies, .. } => {
             replies.iter().any(|reply| changed(reply).is_some()).then_some(*revision)
         }
@@ -171,8 +173,9 @@ mod tests {
     #[test]
     fn many_writes_are_only_counted_and_what_changed_nothing_is_not() {
         let story = WriteLog::default();
-        let reply = |revision| Reply::Put { revision, create_revision: 1, version: 1, previous: None };
-        let nothing = Reply::Deleted { revision: 9, deleted: 0, previous: Vec::new() };
+        let reply =
+            |revision| Reply::Put(PutDone { revision, create_revision: 1, version: 1, previous: None });
+        let nothing = Reply::Deleted(Deleted { revision: 9, deleted: 0, previous: Vec::new() });
         story.note(
             Texts(vec!["a".to_owned(), "b".to_owned()]),
             LogId { term: 1, index: 5 },

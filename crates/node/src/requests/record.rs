@@ -12,7 +12,7 @@ use bellwether_base::proto::log::change_users::Change;
 use bellwether_base::proto::log::{Txn, TxnOp, command::Op, txn_op};
 use bellwether_base::proto::peer::change_members_request::Change as MemberChange;
 use bellwether_base::types::{MemberId, Revision};
-use bellwether_store::Reply;
+use bellwether_store::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 
 type Text<'a> = Cow<'a, str>;
 
@@ -184,7 +184,8 @@ impl<'a> Action<'a> {
     }
 
     fn after(self, reply: Option<&Reply>) -> Self {
-        let deleted = if let Some(Reply::Deleted { deleted, .. }) = reply { Some(*deleted) } else { None };
+        let deleted =
+            if let Some(Reply::Deleted(Deleted { deleted, .. })) = reply { Some(*deleted) } else { None };
         Self { deleted, ..self }
     }
 }
@@ -210,14 +211,14 @@ fn member_details(change: &MemberChange) -> Details<'_> {
 /// The store's revision after the command.
 fn revision_of(reply: &Reply) -> Option<Revision> {
     match reply {
-        Reply::Put { revision, .. }
-        | Reply::Deleted { revision, .. }
-        | Reply::Incremented { revision, .. }
+        Reply::Put(PutDone { revision, .. })
+        | Reply::Deleted(Deleted { revision, .. })
+        | Reply::Incremented(Incremented { revision, .. })
         | Reply::Txn { revision, .. }
         | Reply::Compacted { revision }
-        | Reply::Lease { revision, .. }
+        | Reply::Lease(Granted { revision, .. })
         | Reply::LeasesEnded { revision }
-        | Reply::AlarmSet { revision, .. }
+        | Reply::AlarmSet(AlarmSet { revision, .. })
         | Reply::UsersChanged { revision } => Some(*revision),
         _ => None,
     }

@@ -21,7 +21,6 @@ use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, ReadError, Store, Who};
 
-use super::kv::failed;
 use super::{IdempotencyKey, ReadOptions};
 
 /// The sender of a request. Each command in the log names its caller.
@@ -170,7 +169,7 @@ impl Session {
         read: impl FnOnce(&Store) -> Result<T, ReadError>,
     ) -> Result<T> {
         let auth_revision = self.store().auth_revision();
-        let found = read(&self.authorize(access)?.store).map_err(|error| failed(error, at))?;
+        let found = read(&self.authorize(access)?.store).map_err(|error| error.at(at))?;
         if self.store().auth_revision() != auth_revision {
             self.authorize(access)?;
         }

@@ -124,7 +124,7 @@ impl Session {
             let read = Box::pin(store.read_txn(&txn, pace)).await;
             // Users or permissions may have changed during the read.
             store.authorize(&command)?;
-            match read.map_err(|error| failed(error, None))? {
+            match read.map_err(|error| error.at(None))? {
                 Reply::Refused { why } => Err(Error::Refused(why)),
                 reply => reply.try_into(),
             }
@@ -225,7 +225,7 @@ impl Session {
             return Ok(Vec::new());
         }
         let all = RangeQuery { limit, keys_only: true, ..RangeQuery::default() };
-        let found = node.store.range(&all).map_err(|error| failed(error, None))?;
+        let found = node.store.range(&all).map_err(|error| error.at(None))?;
         Ok(found.kvs.into_iter().map(|kv| kv.key).collect())
     }
 
@@ -237,15 +237,5 @@ impl Session {
     /// Returns when the versions that a compaction deleted are gone from the disk, too.
     pub async fn swept(&self, revision: Revision) {
         self.store().swept(revision).await;
-    }
-}
-
-/// `asked`: the revision that the caller wanted to read.
-pub fn failed(error: ReadError, asked: Option<Revision>) -> Error {
-    let asked = asked.unwrap_or_default();
-    match error {
-        ReadError::Compacted { oldest } => Error::Compacted { asked, oldest },
-        ReadError::Future { current } => Error::FutureRevision { asked, current },
-        ReadError::Failed(why) => Error::Failed { why },
     }
 }

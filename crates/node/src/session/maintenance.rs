@@ -14,7 +14,6 @@ use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
 use bellwether_store::{Access, KeysHash};
 
-use super::kv::failed;
 use super::ops::{AlarmKind, AlarmSet, MemberChange, RaisedAlarm, StoreStats};
 use super::{Session, WriteOptions, Written};
 
@@ -167,7 +166,7 @@ impl Session {
         let node = self.authorize(Access::Root)?;
         let store = node.store.clone();
         let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
-        hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| failed(error, at))
+        hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| error.at(at))
     }
 
     /// The workers, for a protocol's own long computations.

@@ -13,12 +13,12 @@
 //! - `requests`: the description of each request, for `top`, the slow-request log and the audit log;
 //! - `login`, `tokens`, `login_throttle`: authentication.
 //!
-//! None of these files has the node itself. Only the [`auth`] has it, and gives access after it has
+//! None of these files has the node itself. Only [`auth`] has it, and gives access after it has
 //! checked the caller's permissions. There is no other way from here to the store, the log or the
 //! switches of the laboratory.
 //!
 //! Example: user alice puts a key. [`Session::put`] makes a command that names alice as its caller.
-//! The door checks that alice may write that key, and then the command is replicated.
+//! [`auth`] checks that alice may write that key, and then the command is replicated.
 
 mod auth;
 mod backups;

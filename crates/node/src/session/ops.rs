@@ -7,15 +7,14 @@ use std::fmt::{self, Display, Formatter};
 
 use bytes::Bytes;
 
-use bellwether_base::error::Error;
 use bellwether_base::proto::log::{self, txn_op};
 use bellwether_base::types::Revision;
-use bellwether_store::Reply;
 
 pub use bellwether_store::{
-    BACKUP_VERSION, Change, HistoryPage, HistoryReader, HistoryRow, KeyHistory, KeyRange, KeyValue,
-    KeyVersion, Pace, PageLimit, RaisedAlarm, RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds,
-    Sort, SortBy, StoreStats,
+    AlarmSet, BACKUP_VERSION, Change, Deleted, Done, Granted, HistoryPage, HistoryReader, HistoryRow,
+    Incremented, KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, PutDone, RaisedAlarm,
+    RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds, Sort, SortBy, StoreStats, TxnDone,
+    TxnReply,
 };
 
 #[derive(Clone, Debug)]
@@ -121,121 +120,6 @@ impl Display for UserChange {
             }
             Self::RevokePermission { role, .. } => write!(f, "a permission revoked from role {role}"),
         }
-    }
-}
-
-/// The result of a put. In all replies, `revision` is the store's revision after the command.
-#[derive(Clone, Debug)]
-pub struct PutDone {
-    pub revision: Revision,
-    pub create_revision: Revision,
-    pub version: u64,
-    pub previous: Option<KeyValue>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Incremented {
-    pub revision: Revision,
-    pub create_revision: Revision,
-    pub version: u64,
-    /// The sum.
-    pub value: i64,
-}
-
-#[derive(Clone, Debug)]
-pub struct Deleted {
-    pub revision: Revision,
-    /// The number of deleted keys.
-    pub deleted: u64,
-    pub previous: Vec<KeyValue>,
-}
-
-#[derive(Clone, Debug)]
-pub struct TxnDone {
-    pub revision: Revision,
-    /// True if `success` was carried out, false for `failure`.
-    pub succeeded: bool,
-    /// One reply for each operation of that branch.
-    pub replies: Vec<TxnReply>,
-}
-
-#[derive(Clone, Debug)]
-pub enum TxnReply {
-    Range(RangeResult),
-    Put(PutDone),
-    Deleted(Deleted),
-    Txn(TxnDone),
-}
-
-/// A lease after its grant or renewal, with all its time left.
-#[derive(Clone, Copy, Debug)]
-pub struct Granted {
-    pub revision: Revision,
-    pub ttl_s: i64,
-}
-
-/// The result of raising or clearing an alarm.
-#[derive(Clone, Copy, Debug)]
-pub struct AlarmSet {
-    pub revision: Revision,
-    /// False if the alarm already was in that state.
-    pub changed: bool,
-}
-
-/// The reply to a command that has no other result than the store's revision.
-#[derive(Clone, Copy, Debug)]
-pub struct Done {
-    pub revision: Revision,
-}
-
-/// The error for a reply of the wrong type. That is a bug in this program, so the outcome is
-/// unknown.
-fn mixed_up() -> Error {
-    Error::Unknown { why: "a write was answered with another write's reply".to_owned() }
-}
-
-/// Takes the result of an operation out of its reply.
-macro_rules! results {
-    ($($result:ident: $reply:pat => $done:expr;)+) => { $(
-        impl TryFrom<Reply> for $result {
-            type Error = Error;
-
-            fn try_from(reply: Reply) -> Result<Self, Error> {
-                match reply {
-                    $reply => Ok($done),
-                    _ => Err(mixed_up()),
-                }
-            }
-        }
-    )+ };
-}
-
-results! {
-    PutDone: Reply::Put { revision, create_revision, version, previous } =>
-        PutDone { revision, create_revision, version, previous };
-    Incremented: Reply::Incremented { revision, create_revision, version, value } =>
-        Incremented { revision, create_revision, version, value };
-    Deleted: Reply::Deleted { revision, deleted, previous } => Deleted { revision, deleted, previous };
-    TxnDone: Reply::Txn { revision, succeeded, replies } => {
-        let replies = replies.into_iter().map(TxnReply::try_from).collect::<Result<_, _>>()?;
-        TxnDone { revision, succeeded, replies }
-    };
-    Granted: Reply::Lease { revision, ttl_s } => Granted { revision, ttl_s };
-    AlarmSet: Reply::AlarmSet { revision, changed } => AlarmSet { revision, changed };
-    Done: Reply::Compacted { revision } | Reply::LeasesEnded { revision } | Reply::UsersChanged { revision } =>
-        Done { revision };
-}
-
-impl TryFrom<Reply> for TxnReply {
-    type Error = Error;
-
-    fn try_from(reply: Reply) -> Result<Self, Error> {
-        Ok(match reply {
-            Reply::Range(found) => Self::Range(found),
-            reply @ Reply::Put { .. } => Self::Put(reply.try_into()?),
-            reply @ Reply::Deleted { .. } => Self::Deleted(reply.try_into()?),
-            reply => Self::Txn(reply.try_into()?),
-        })
     }
 }
 

@@ -18,7 +18,6 @@ use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_store::Access;
 
-use super::kv::failed;
 use super::ops::{
     Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, RangeRead, Txn, TxnDone, TxnOp,
     TxnReply, With,
@@ -228,7 +227,7 @@ impl Rows {
         while self.ready.is_empty() && self.has_more {
             pace.next_step().await;
             let step = self.read.step(|kv| self.ready.push_back(kv));
-            self.has_more = step.map_err(|error| failed(error, Some(self.at)))?;
+            self.has_more = step.map_err(|error| error.at(Some(self.at)))?;
         }
         Ok(self.ready.front().map(|kv| kv.key.clone()))
     }

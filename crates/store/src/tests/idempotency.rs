@@ -17,7 +17,10 @@ async fn both_attempts_in_one_entry_take_effect_once() {
     let mut bench = Bench::new();
     let add = || keyed(1, 1, increment("n", 5));
     let replies = bench.apply(vec![add(), add(), increment("n", 1)]);
-    assert_eq!(replies[0], Reply::Incremented { revision: 2, create_revision: 2, version: 1, value: 5 });
+    assert_eq!(
+        replies[0],
+        Reply::Incremented(Incremented { revision: 2, create_revision: 2, version: 1, value: 5 })
+    );
     assert_eq!(replies[1], replayed(&replies[0]));
     assert_eq!(value(&bench, b"n"), "6");
 }
@@ -75,7 +78,7 @@ async fn an_alarm_is_no_answer() {
     assert_eq!(bench.apply_one(keyed(2, 2, put("b", "1"))), refused);
     assert_eq!(bench.apply_one(keyed(1, 1, put("a", "1"))), replayed(&first), "it was made before");
     bench.apply_one(alarm(false));
-    assert!(matches!(bench.apply_one(keyed(2, 2, put("b", "1"))), Reply::Put { .. }));
+    assert!(matches!(bench.apply_one(keyed(2, 2, put("b", "1"))), Reply::Put(_)));
 }
 
 #[tokio::test]
@@ -85,7 +88,10 @@ async fn answers_are_forgotten_by_age_and_by_number() {
     while lease_clock_ms(bench.next) < REMEMBERED_MS {
         assert!(matches!(bench.apply_one(keyed(1, 1, increment("n", 1))), Reply::Replayed(_)));
     }
-    assert!(matches!(bench.apply_one(keyed(1, 1, increment("n", 1))), Reply::Incremented { value: 2, .. }));
+    assert!(matches!(
+        bench.apply_one(keyed(1, 1, increment("n", 1))),
+        Reply::Incremented(Incremented { value: 2, .. })
+    ));
     let with_the_first = |key| [keyed(key, 1, increment("n", 1)), keyed(1, 1, increment("m", 1))];
     bench.apply((2..=MOST_ANSWERS as u8).flat_map(with_the_first).collect());
     assert_eq!(bench.store.get(b"m", None), Ok(None), "the newest ones are known");
@@ -102,7 +108,7 @@ async fn a_long_answer_is_not_kept_and_its_repetition_says_so() {
     let mut bench = Bench::new();
     bench.apply_one(put("a", "long ".repeat(100)));
     let first = bench.apply_one(keyed(1, 1, put("a", "2")));
-    assert!(matches!(first, Reply::Put { previous: Some(_), .. }), "{first:?}");
+    assert!(matches!(first, Reply::Put(PutDone { previous: Some(_), .. })), "{first:?}");
     let too_long = Reply::Refused { why: Refusal::AnswerTooLong { revision: 3 } };
     assert_eq!(bench.apply_one(keyed(1, 1, put("a", "2"))), replayed(&too_long));
     assert_eq!(bench.store.revision(), 3);
@@ -121,7 +127,7 @@ async fn a_follower_stores_the_whole_answer() {
         first = first.or(replies.into_iter().next());
     }
     let first = first.expect("an answer");
-    assert!(matches!(&first, Reply::Put { previous: Some(_), .. }));
+    assert!(matches!(&first, Reply::Put(PutDone { previous: Some(_), .. })));
     assert_eq!(follower.apply_one(change()), replayed(&first));
 }
 
@@ -171,6 +177,9 @@ async fn an_increment_keeps_the_lease_and_obeys_its_condition() {
     let failed = bench.apply_one(when(Is::Exists(false), increment("n", 1)));
     assert_eq!(failed, Reply::PreconditionFailed { current: Some(2), revision: 2 });
     let done = bench.apply_one(when(Is::ModRevision(2), increment("n", 1)));
-    assert_eq!(done, Reply::Incremented { revision: 3, create_revision: 2, version: 2, value: 2 });
+    assert_eq!(
+        done,
+        Reply::Incremented(Incremented { revision: 3, create_revision: 2, version: 2, value: 2 })
+    );
     assert_eq!(bench.store.get(b"n", None).expect("readable").expect("there").lease, 7);
 }

@@ -146,7 +146,7 @@ impl Model {
     fn start_lease(&mut self, id: i64, ttl_s: i64) -> Reply {
         let deadline_ms = self.lease_clock_ms + ttl_s.unsigned_abs() * 1000;
         self.leases.insert(id, Lease { ttl_s, deadline_ms });
-        Reply::Lease { revision: self.revision(), ttl_s }
+        Reply::Lease(Granted { revision: self.revision(), ttl_s })
     }
 
     fn end_leases(&mut self, ids: &[i64]) -> Reply {
@@ -201,8 +201,8 @@ impl Model {
         let text = value.to_string().into();
         let put = Put { key: increment.key.clone(), value: text, lease, ..Put::default() };
         match self.put(&put, revision) {
-            Reply::Put { revision, create_revision, version, .. } => {
-                Reply::Incremented { revision, create_revision, version, value }
+            Reply::Put(PutDone { revision, create_revision, version, .. }) => {
+                Reply::Incremented(Incremented { revision, create_revision, version, value })
             }
             other => other,
         }
@@ -224,7 +224,7 @@ impl Model {
         };
         let KeyValue { create_revision, version, .. } = kv;
         self.changes.push((revision, Change::Put(kv)));
-        Reply::Put { revision, create_revision, version, previous: previous.filter(|_| put.prev_kv) }
+        Reply::Put(PutDone { revision, create_revision, version, previous: previous.filter(|_| put.prev_kv) })
     }
 
     /// Deletes at `revision`, if any key matches.
@@ -241,7 +241,11 @@ impl Model {
             self.changes.push((revision, Change::Delete { key: kv.key.clone(), revision }));
         }
         let (deleted, revision) = (previous.len() as u64, self.revision());
-        Reply::Deleted { revision, deleted, previous: if delete.prev_kv { previous } else { Vec::new() } }
+        Reply::Deleted(Deleted {
+            revision,
+            deleted,
+            previous: if delete.prev_kv { previous } else { Vec::new() },
+        })
     }
 
     fn compact(&mut self, upto: Revision) -> Reply {

@@ -22,7 +22,6 @@ use bellwether_base::types::{Consistency, LogId, Revision};
 use bellwether_store::{Access, Store};
 
 pub use self::contender::{Contender, Served};
-use super::kv::failed;
 use super::ops::{
     Change, Compare, Comparison, Delete, Deleted, HistoryReader, KeyRange, KeyValue, PageLimit, Put,
     RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
@@ -207,11 +206,9 @@ impl Session {
             ReadOptions { consistency: Consistency::Local, min_revision, timeout, awaits_leader: false };
         self.readable(options).await?;
         let node = self.authorize(Access::Read(&line.range()))?;
-        while let Some(before) =
-            line.before(&node.store, place.created).map_err(|error| failed(error, None))?
-        {
+        while let Some(before) = line.before(&node.store, place.created).map_err(|error| error.at(None))? {
             let changed = node.reads.look_until(|store| change(store, &before, place)).await?;
-            let place_is_lost = changed.map_err(|error| failed(error, None))?;
+            let place_is_lost = changed.map_err(|error| error.at(None))?;
             if place_is_lost {
                 break;
             }
@@ -223,7 +220,7 @@ impl Session {
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
         let store = &self.authorize(Access::ReadKey(&place.key))?.store;
-        is_there(store, &place.key, place.created).map_err(|error| failed(error, None))
+        is_there(store, &place.key, place.created).map_err(|error| error.at(None))
     }
 
     /// Keeps the lease of this place alive, and returns when it is lost. Never returns for a lease that its client
@@ -283,7 +280,7 @@ impl Session {
         self.readable(ReadOptions::newest(false, timeout)).await?;
         let line = Queue::of(name);
         let head = line.head(&self.authorize_for("range", Access::Read(&line.range()))?.store);
-        head.map_err(|error| failed(error, None))
+        head.map_err(|error| error.at(None))
     }
 
     /// Deletes the place of a lease.
@@ -303,7 +300,7 @@ impl Session {
         let node = self.authorize_for("watch", Access::Read(&line.range()))?;
         let seen = node.reads.look_until(|store| line.leads(store)).await?;
         self.authorize(Access::Read(&line.range()))?;
-        seen.map_err(|error| failed(error, None))
+        seen.map_err(|error| error.at(None))
     }
 
     /// Waits for the next value that this leader proclaims. `None`: the leader no longer leads, or
@@ -313,7 +310,7 @@ impl Session {
         let key = seen.leader.key.clone();
         let next = self.authorize(Access::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
         self.authorize(Access::ReadKey(&key))?;
-        next.map_err(|error| failed(error, None))
+        next.map_err(|error| error.at(None))
     }
 }
 
