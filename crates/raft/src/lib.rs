@@ -130,16 +130,17 @@ struct Inner {
     events: Arc<Events>,
     options: Options,
     started: Instant,
-    draining: Arc<AtomicBool>,
+    /// True if this node is about to stop. Its answers then say so.
+    draining: AtomicBool,
     tie_break: TieBreak,
     log_ends: Mutex<LogEnds>,
     /// The snapshot that this node receives.
     receiving: ProgressSlot,
     /// See [`LogStore::vote_ms`].
     vote_ms: Arc<AtomicU64>,
-    disk_progress: Arc<Mutex<DiskProgress>>,
-    /// See [`Consensus::missing_entries`].
-    missing: Arc<watch::Sender<Option<MissingEntries>>>,
+    disk_progress: Mutex<DiskProgress>,
+    /// The proof that a leader lacks committed entries, if there was such a leader.
+    missing: watch::Sender<Option<MissingEntries>>,
 }
 
 /// The founding membership, in the form in which the log and the state machine store it.
@@ -219,13 +220,13 @@ impl Consensus {
             events,
             options,
             started: Instant::now(),
-            draining: Arc::default(),
+            draining: AtomicBool::new(false),
             tie_break,
             log_ends: Mutex::default(),
             receiving: ProgressSlot::default(),
             vote_ms,
-            disk_progress: Arc::new(Mutex::new(DiskProgress::new())),
-            missing: Arc::new(watch::Sender::new(None)),
+            disk_progress: Mutex::new(DiskProgress::new()),
+            missing: watch::Sender::new(None),
         };
         Ok((Self { inner: Arc::new(inner) }, news.refusals))
     }
@@ -245,23 +246,7 @@ impl Consensus {
 
     /// The receiver of messages to the engine, for the peer service.
     pub fn server(&self) -> RaftServer {
-        let inner = &*self.inner;
-        RaftServer {
-            raft: inner.raft.clone(),
-            log: inner.log.clone(),
-            store: inner.store.clone(),
-            workers: inner.workers.clone(),
-            leader_contact: inner.leader_contact.clone(),
-            detector: inner.detector.clone(),
-            me: inner.options.me,
-            policy: election::policy(inner.options.policy),
-            draining: inner.draining.clone(),
-            disk_progress: inner.disk_progress.clone(),
-            tie_break: inner.tie_break.clone(),
-            receiving: inner.receiving.clone(),
-            pool: inner.pool.clone(),
-            missing: inner.missing.clone(),
-        }
+        RaftServer { inner: self.inner.clone() }
     }
 
     /// The snapshot that this node receives, even if its log does not name it as a member yet.
