@@ -5,21 +5,20 @@
 //! silence is long enough for the others to elect a new leader. Then the leader sends again for a moment,
 //! to find out whether a quorum answers, and so on.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bellwether_base::env::planted::{Bug, is_planted};
 
-/// The reasons why this node must not act as a leader, or should not lead. Clones share them.
-#[derive(Clone, Default)]
+/// The reasons why this node must not act as a leader, or should not lead.
+#[derive(Default)]
 pub struct Restrictions {
-    silent: Arc<AtomicBool>,
-    state_differs: Arc<AtomicBool>,
-    disk_low: Arc<AtomicBool>,
-    disk_stalled: Arc<AtomicBool>,
-    only_disk_stalled: Arc<AtomicBool>,
-    loses_large_packets: Arc<AtomicBool>,
+    silent: AtomicBool,
+    state_differs: AtomicBool,
+    disk_low: AtomicBool,
+    disk_stalled: AtomicBool,
+    only_disk_stalled: AtomicBool,
+    loses_large_packets: AtomicBool,
 }
 
 impl Restrictions {

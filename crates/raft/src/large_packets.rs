@@ -33,7 +33,7 @@ enum Arrives {
 impl Consensus {
     /// Runs until the node stops.
     pub async fn watch_large_packets(self) {
-        let restrictions = self.pool().restrictions().clone();
+        let restrictions = self.pool().restrictions();
         let (mut committed, mut progress_at) = (None, Instant::now());
         let mut ticks = self.ticks(LOOK);
         loop {

@@ -140,10 +140,10 @@ async fn unary<M, T, F>(
 where
     M: Clone,
     T: Send + 'static,
-    F: Future<Output = Result<T, tonic::Status>> + Send + 'static,
+    F: Future<Output = Result<Response<T>, tonic::Status>> + Send + 'static,
 {
     let request = peer.request(limit, |control| call(control.client(), message.clone()));
-    allow_until(Instant::now() + limit * 2, request).await.map_err(unreachable)
+    allow_until(Instant::now() + limit * 2, request).await.map(Response::into_inner).map_err(unreachable)
 }
 
 /// Asks a leader for the read index. `vote` is this node's last vote.
@@ -196,8 +196,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let message = vote_request_to_pb(&self.peer, &request);
-        let ask =
-            |mut client: Client, message| async move { client.vote(message).await.map(Response::into_inner) };
+        let ask = |mut client: Client, message| async move { client.vote(message).await };
         let asked = self.note_request(&request, false);
         let limit =
             if is_planted(Bug::VotesGivenUpEarly) { option.soft_ttl() } else { self.peer.timing().vote() };
@@ -220,9 +219,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let message = vote_request_to_pb(&self.peer, &request);
-        let ask = |mut client: Client, message| async move {
-            client.pre_vote(message).await.map(Response::into_inner)
-        };
+        let ask = |mut client: Client, message| async move { client.pre_vote(message).await };
         let (before, began) = (self.log.vote(), Instant::now());
         let asked = self.note_request(&request, true);
         let reply = unary(&self.peer, self.peer.timing().answer(), message, ask).await?;
@@ -267,9 +264,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             to: *request.to_node_id(),
         };
         self.peer.sent().note(MessageKind::Transfer);
-        let ask = |mut client: Client, message| async move {
-            client.transfer_leader(message).await.map(Response::into_inner)
-        };
+        let ask = |mut client: Client, message| async move { client.transfer_leader(message).await };
         let reply = unary(&self.peer, self.peer.timing().answer(), message, ask).await?;
         match reply.refused.is_empty() {
             true => Ok(Ok(())),

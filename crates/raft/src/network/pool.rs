@@ -61,17 +61,26 @@ pub enum Lane {
 
 pub(super) const LANES: [Lane; 3] = [Lane::Bulk, Lane::Control, Lane::Forward];
 
+/// The state that the pool and all its peers share.
+struct Common {
+    net: Arc<dyn Net>,
+    addresses: Addresses,
+    distances: Distances,
+    events: Arc<Events>,
+    restrictions: Restrictions,
+    refusals: mpsc::UnboundedSender<PeerRefusal>,
+    returned: mpsc::UnboundedSender<MemberId>,
+}
+
 /// Another member.
 pub struct Peer {
     id: MemberId,
     /// The address in the membership.
     url: Mutex<String>,
-    addresses: Addresses,
-    net: Arc<dyn Net>,
+    common: Arc<Common>,
     header: Header,
     /// The connections, each with the address to which it was made.
     lanes: [Mutex<Option<(String, Dial)>>; LANES.len()],
-    distances: Arc<Distances>,
     confirmations: Semaphore,
     /// The time of the peer's last answer that accepted this node as the leader of this term.
     followed: Mutex<Option<(Term, Instant)>>,
@@ -91,10 +100,6 @@ pub struct Peer {
     link: Option<Arc<Link>>,
     metrics: PeerMetrics,
     sent: Sent,
-    events: Arc<Events>,
-    restrictions: Restrictions,
-    refusals: mpsc::UnboundedSender<PeerRefusal>,
-    returned: mpsc::UnboundedSender<MemberId>,
 }
 
 /// A peer has refused a message. The node decides what to do.
@@ -124,12 +129,12 @@ impl Peer {
     }
 
     pub fn events(&self) -> &Events {
-        &self.events
+        &self.common.events
     }
 
     /// Whether this node may send a message that only a leader sends.
     pub fn may_lead(&self) -> Result<(), &'static str> {
-        match self.restrictions.is_silent() {
+        match self.common.restrictions.is_silent() {
             true => {
                 Err("no quorum answers: this node sends nothing, so that the other nodes can elect a leader")
             }
@@ -139,7 +144,7 @@ impl Peer {
 
     /// Whether this node may send a snapshot.
     pub fn may_send_snapshot(&self) -> Result<(), &'static str> {
-        match self.restrictions.state_differs() {
+        match self.common.restrictions.state_differs() {
             true => Err("the data of this node differs from the other nodes: it sends no snapshots"),
             false => self.may_lead(),
         }
@@ -195,17 +200,17 @@ impl Peer {
 
     /// The current address.
     pub fn url(&self) -> String {
-        self.addresses.find(self.id, &self.url.lock())
+        self.common.addresses.find(self.id, &self.url.lock())
     }
 
     /// The deadlines for this peer.
     pub fn timing(&self) -> Timing {
-        self.distances.timing_of(self.id)
+        self.common.distances.timing_of(self.id)
     }
 
     /// Notes the time that a ping took, or that the peer does not answer pings.
     pub(super) fn note_round_trip(&self, sample: Option<Duration>) {
-        self.distances.note(self.id, sample);
+        self.common.distances.note(self.id, sample);
     }
 
     /// The lane's connection. If it is missing, a task makes it, and continues if the caller gives up.
@@ -243,7 +248,7 @@ impl Peer {
 
     /// Makes a connection that belongs to no lane.
     pub(super) fn open(&self, url: String) -> impl Future<Output = Result<Connection, String>> + use<> {
-        let (net, header, timing) = (self.net.clone(), self.header(), self.timing());
+        let (net, header, timing) = (self.common.net.clone(), self.header(), self.timing());
         let traffic = self.metrics.traffic.clone();
         async move { Connection::open(net, &url, header, timing, traffic).await }
     }
@@ -261,7 +266,7 @@ impl Peer {
     /// Whether the system at the peer's address refuses connections, because no process listens there.
     pub async fn refuses(&self, timeout: Duration) -> bool {
         let url = self.url();
-        let connected = tokio::time::timeout(timeout, self.net.connect(authority(&url))).await;
+        let connected = tokio::time::timeout(timeout, self.common.net.connect(authority(&url))).await;
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
@@ -294,7 +299,7 @@ impl Peer {
         let Some(kind) = refusal else { return format!("{}: {}", self.url(), status.message()) };
         let why = status.message().to_owned();
         // While the node stops, the receiver may be gone.
-        let _ = self.refusals.send(PeerRefusal { peer: self.id, kind, why: why.clone() });
+        let _ = self.common.refusals.send(PeerRefusal { peer: self.id, kind, why: why.clone() });
         why
     }
 
@@ -308,7 +313,7 @@ impl Peer {
     pub fn note_answer(&self) {
         if self.silent.load(Ordering::Relaxed) && self.silent.swap(false, Ordering::Relaxed) {
             // While the node stops, the receiver may be gone.
-            let _ = self.returned.send(self.id);
+            let _ = self.common.returned.send(self.id);
         }
     }
 
@@ -392,18 +397,12 @@ impl Peer {
 /// All other members, by id.
 #[derive(Clone)]
 pub struct PeerPool {
-    net: Arc<dyn Net>,
+    common: Arc<Common>,
     /// The header of this node's messages, without the receiver.
     header: Header,
-    distances: Arc<Distances>,
     faults: Faults,
-    addresses: Addresses,
     metrics: Arc<Metrics>,
-    events: Arc<Events>,
-    restrictions: Restrictions,
     peers: Arc<Mutex<BTreeMap<MemberId, Arc<Peer>>>>,
-    refusals: mpsc::UnboundedSender<PeerRefusal>,
-    returned: mpsc::UnboundedSender<MemberId>,
 }
 
 /// Events from the peers that the node and the engine must handle.
@@ -425,27 +424,15 @@ impl PeerPool {
     ) -> (Self, PeerNews) {
         let (refusals, refused) = mpsc::unbounded_channel();
         let (returned, returns) = mpsc::unbounded_channel();
-        let restrictions = Restrictions::default();
-        let (peers, distances) = (Arc::default(), Arc::new(Distances::new(timing)));
-        let pool = Self {
-            net,
-            header,
-            distances,
-            faults,
-            addresses,
-            metrics,
-            events,
-            restrictions,
-            peers,
-            refusals,
-            returned,
-        };
+        let (distances, restrictions) = (Distances::new(timing), Restrictions::default());
+        let common = Common { net, addresses, distances, events, restrictions, refusals, returned };
+        let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
         (pool, PeerNews { refusals: refused, returned: returns })
     }
 
     /// The limits of this node as a leader.
     pub fn restrictions(&self) -> &Restrictions {
-        &self.restrictions
+        &self.common.restrictions
     }
 
     /// Connects to all members again, for example with a new certificate. Members that no longer trust the
@@ -455,11 +442,11 @@ impl PeerPool {
     }
 
     pub fn distances(&self) -> &Distances {
-        &self.distances
+        &self.common.distances
     }
 
     pub fn addresses(&self) -> &Addresses {
-        &self.addresses
+        &self.common.addresses
     }
 
     pub fn peer(&self, id: MemberId, member: &Member) -> Arc<Peer> {
@@ -468,11 +455,9 @@ impl PeerPool {
             Arc::new(Peer {
                 id,
                 url: Mutex::new(member.url.clone()),
-                addresses: self.addresses.clone(),
-                net: self.net.clone(),
+                common: self.common.clone(),
                 header: Header { to: id.0, ..self.header.clone() },
                 lanes: Default::default(),
-                distances: self.distances.clone(),
                 confirmations: Semaphore::new(MAX_CONFIRMATIONS),
                 followed: Mutex::default(),
                 voted_with: Mutex::default(),
@@ -485,10 +470,6 @@ impl PeerPool {
                 link: self.faults.link(&member.name),
                 metrics: self.metrics.peers.member(id.to_string()),
                 sent: Sent::default(),
-                events: self.events.clone(),
-                restrictions: self.restrictions.clone(),
-                refusals: self.refusals.clone(),
-                returned: self.returned.clone(),
             })
         });
         let mut url = peer.url.lock();
