@@ -15,13 +15,12 @@
 //! 5. The leader puts the new address into the membership (`changes`), where `/status`,
 //!    etcd's member list and members that come back find it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::data_dir;
@@ -114,14 +113,7 @@ impl Locator {
 
     /// The addresses of `urls` at which that very member answers, in their order.
     async fn answering(&self, member: MemberId, run: Option<Run>, urls: &[String]) -> Vec<(String, Hello)> {
-        let ask = |url: &String| {
-            let url = url.clone();
-            async move {
-                let hello = self.local.ask(&url).await;
-                hello.map(|hello| (url, hello))
-            }
-        };
-        let answered = join_all(urls.iter().map(ask)).await.into_iter().flatten();
+        let answered = self.local.ask_each(urls.to_vec()).await.into_iter();
         let is_it = |hello: &Hello| hello.member == Some(member) && run.is_none_or(|run| run == hello.run);
         answered.filter(|(_, hello)| is_it(hello)).collect()
     }
@@ -194,16 +186,9 @@ impl Locator {
 
     /// The URLs at which a member answers, among those that this node and the other members know.
     async fn search(&self, member: MemberId) -> Vec<String> {
-        let members = self.consensus.view().members.into_iter();
-        let known = members.filter(|other| other.id != self.consensus.me()).map(|other| other.url);
-        let asked: BTreeSet<String> = known.chain(self.local.config.peers.iter().cloned()).collect();
-        let ask = |url: &String| {
-            let url = url.clone();
-            async move { (self.local.ask(&url).await, url) }
-        };
+        let asked = self.local.known_urls(&self.consensus);
         let (mut found, mut hints) = (Vec::new(), Vec::new());
-        for (hello, url) in join_all(asked.iter().map(ask)).await {
-            let Some(hello) = hello else { continue };
+        for (url, hello) in self.local.ask_each(asked.clone()).await {
             if hello.member == Some(member) {
                 found.push(url);
             }

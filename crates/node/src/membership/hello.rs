@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::config::Config;
@@ -128,6 +129,18 @@ impl LocalNode {
     /// Asks once.
     pub async fn ask(&self, url: &str) -> Option<Hello> {
         self.attempt(url).await.ok()
+    }
+
+    /// Asks all URLs at the same time. Returns those that answer, in their order.
+    pub async fn ask_each(&self, urls: impl IntoIterator<Item = String>) -> Vec<(String, Hello)> {
+        let ask = |url: String| async move { self.ask(&url).await.map(|hello| (url, hello)) };
+        join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// The URLs at which other members may answer: those of the membership, and `PEERS`.
+    pub fn known_urls(&self, consensus: &Consensus) -> BTreeSet<String> {
+        let others = consensus.view().members.into_iter().filter(|member| member.id != consensus.me());
+        others.map(|member| member.url).chain(self.config.peers.iter().cloned()).collect()
     }
 
     /// Asks once. The error is `None` if nothing answers in time, or if the peer is still starting.

@@ -14,8 +14,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use futures::future::join_all;
-
 use crate::config::Config;
 use crate::health::Exit;
 use bellwether_base::proto::peer::{self as pb, join_reply};
@@ -25,7 +23,7 @@ use bellwether_raft::types::{Aim, Member};
 use bellwether_raft::view::{MemberView, View};
 
 use super::bootstrap::founding::member_id;
-use super::bootstrap::run::Hellos;
+use super::bootstrap::run::{Hellos, heard};
 use super::changes::{Members, leads_as_voter};
 use super::hello::{Hello, LocalNode};
 
@@ -40,10 +38,7 @@ pub enum Asked {
 /// Asks the leader of `cluster`, starting with a member that said it has begun.
 pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<Asked, Exit> {
     let begun = |hello: &&Hello| hello.answer.begun.as_ref().is_some_and(|begun| begun.cluster == cluster);
-    let members = hellos
-        .iter()
-        .filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)))
-        .filter(|(_, hello)| begun(hello));
+    let members = heard(hellos).filter(|(_, hello)| begun(hello));
     if let Some(why) = too_much_was_lost(local, cluster, hellos) {
         return Ok(Asked::Wait(why));
     }
@@ -79,7 +74,7 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
 /// When so many directories are empty that no majority remembers the cluster, nobody can
 /// let anybody in.
 fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Option<String> {
-    let hellos = || hellos.iter().filter_map(|(_, hello)| hello.as_ref().ok());
+    let hellos = || heard(hellos).map(|(_, hello)| hello);
     let answers = || hellos().map(|hello| &hello.answer);
     // A member that was not filled yet names nobody, or those of long ago.
     let newest = hellos()
@@ -124,17 +119,13 @@ async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<
 /// Whether the leader has this node no longer among the members. A node is let in before it begins,
 /// so it can't be too early for the leader to know it.
 pub async fn is_removed(local: &LocalNode, consensus: &Consensus) -> bool {
-    let ask = async |url: String| local.ask(&url).await;
-    let members = consensus.view().members.into_iter();
-    let others = members.filter(|member| member.id != consensus.me()).map(|member| member.url);
-    let urls: BTreeSet<String> = others.chain(local.config.peers.iter().cloned()).collect();
-    let heard = join_all(urls.into_iter().map(ask)).await.into_iter().flatten();
-    let leaders = heard.filter_map(|hello| {
+    let answered = local.ask_each(local.known_urls(consensus)).await;
+    let leaders = answered.into_iter().filter_map(|(_, hello)| {
         let leader = hello.leader?;
         hello.urls.into_iter().find(|(id, _)| *id == leader).map(|(_, url)| url)
     });
     let leaders: BTreeSet<String> = leaders.collect();
-    join_all(leaders.into_iter().map(ask)).await.into_iter().flatten().any(|hello| {
+    local.ask_each(leaders).await.into_iter().any(|(_, hello)| {
         let leads = hello.member.is_some() && hello.member == hello.leader;
         let same_cluster =
             hello.answer.begun.is_some_and(|begun| begun.cluster == consensus.options().cluster);

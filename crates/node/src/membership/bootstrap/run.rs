@@ -43,8 +43,7 @@ pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<
     };
     let hellos = join_all(urls.iter().map(ask)).await;
     let mut acquaintances = local.acquaintances.lock();
-    for (url, hello) in &hellos {
-        let Ok(Hello { answer, .. }) = hello else { continue };
+    for (url, Hello { answer, .. }) in heard(&hellos) {
         acquaintances.retain(|known| known.url != *url);
         acquaintances.push(Acquaintance {
             url: url.clone(),
@@ -53,6 +52,11 @@ pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<
         });
     }
     hellos
+}
+
+/// The peers that have answered.
+pub fn heard(hellos: &Hellos) -> impl Iterator<Item = (&String, &Hello)> {
+    hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)))
 }
 
 pub fn answers(hellos: &Hellos) -> Vec<(String, Result<Answer, NoAnswer>)> {
@@ -218,8 +222,7 @@ impl Bootstrap {
 /// True of a node on the wrong directory, or with the wrong PEERS: most of its peer URLs
 /// lead to members of another, living cluster. A single such peer is the one at fault.
 fn another_cluster(cluster: ClusterId, hellos: &Hellos) -> Option<String> {
-    let foreign = hellos.iter().filter_map(|(url, hello)| {
-        let hello = hello.as_ref().ok()?;
+    let foreign = heard(hellos).filter_map(|(url, hello)| {
         let theirs = hello.answer.begun.as_ref()?.cluster;
         // Without a leader it may be a founding set that is about to be abandoned.
         (theirs != cluster && hello.leader.is_some()).then_some((url, hello, theirs))

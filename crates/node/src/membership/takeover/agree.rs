@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::health::Exit;
 use crate::membership::bootstrap::decide::missing;
-use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all};
+use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all, heard};
 use crate::membership::hello::Hello;
 use crate::membership::join;
 use bellwether_base::proto::log::{EtcdData, Membership};
@@ -59,21 +59,20 @@ impl Bootstrap {
         let local = &*self.local;
         let hellos = ask_all(local, &urls(etcd, &local.config.peers)).await;
         let me = local.identity.lock().incarnation;
-        let heard = || hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)));
         let is_copy = |hello: &Hello| {
             let theirs = hello.etcd.as_ref().map(|theirs| (theirs.cluster, theirs.member));
             theirs == Some((etcd.cluster, etcd.member)) && hello.answer.incarnation != me
         };
-        if let Some((url, _)) = heard().find(|(_, hello)| is_copy(hello)) {
+        if let Some((url, _)) = heard(&hellos).find(|(_, hello)| is_copy(hello)) {
             return Err(Exit::Failed(format!(
                 "the node at {url} has the data of the same member of etcd: give each node the directory of its own member"
             )));
         }
-        let begun = heard().find_map(|(url, hello)| Some((url, hello.answer.begun.as_ref()?.cluster)));
+        let begun = heard(&hellos).find_map(|(url, hello)| Some((url, hello.answer.begun.as_ref()?.cluster)));
         if let Some((url, cluster)) = begun {
             return self.join_source(etcd, &hellos, url, cluster).await;
         }
-        match choose(etcd, heard().filter_map(|(_, hello)| hello.etcd.as_ref())) {
+        match choose(etcd, heard(&hellos).filter_map(|(_, hello)| hello.etcd.as_ref())) {
             Choice::Wait => Ok(Some(waits_for(etcd, &hellos))),
             Choice::Follow(source) => self.change(EtcdData { source, ..etcd.clone() }).map(|()| None),
             Choice::Found => {
@@ -100,8 +99,8 @@ impl Bootstrap {
                 "waiting: the node at {url} belongs to cluster {cluster}, and not to the cluster of the etcd that this node takes over"
             )));
         }
-        let known = hellos.iter().filter_map(|(_, hello)| hello.as_ref().ok()?.etcd.as_ref());
-        if known.into_iter().any(|theirs| theirs.founds && theirs.index < etcd.committed) {
+        let mut known = heard(hellos).filter_map(|(_, hello)| hello.etcd.as_ref());
+        if known.any(|theirs| theirs.founds && theirs.index < etcd.committed) {
             return Err(Exit::Failed(
                 "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give them up, move etcd's directory `member` away, and start this node with --join".to_owned(),
             ));
@@ -146,7 +145,7 @@ fn with_addresses(
     me: Incarnation,
 ) -> Membership {
     let mut found = BTreeMap::new();
-    for (url, hello) in hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?))) {
+    for (url, hello) in heard(hellos) {
         found.extend(hello.etcd.as_ref().map(|theirs| (theirs.member, url.clone())));
         let mine = hello.answer.knows.iter().find(|known| known.incarnation == me);
         found.extend(mine.map(|known| (etcd.member, known.url.clone())));
