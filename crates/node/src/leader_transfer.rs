@@ -78,7 +78,7 @@ impl LeaderTransfer {
         }
         soon(deadline, || self.consensus.view().leader.is_some()).await;
         let view = self.consensus.view();
-        let why = match view.leader.and_then(|leader| view.member(leader)) {
+        let why = match view.leading_member() {
             Some(leader) if leader.id == to => return Ok(leader.name.clone()),
             Some(leader) => format!("{} leads now", leader.name),
             None => format!("there is no leader after {timeout:?}"),
@@ -96,9 +96,8 @@ impl LeaderTransfer {
             return Err(Error::Invalid(why.to_owned()));
         }
         let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());
-        let stays = |member: &&MemberView| {
-            !member.draining && member.answered_ago.is_some_and(|ago| ago < lease) && member.id != me
-        };
+        let stays =
+            |member: &&MemberView| !member.draining && member.answered_within(lease) && member.id != me;
         let Some(asked) = asked else {
             return view.voters().find(stays).map(|voter| voter.id).ok_or_else(|| not_now("no other voter"));
         };
@@ -111,10 +110,8 @@ impl LeaderTransfer {
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
     async fn hand_to(&self, to: MemberId) -> Result<()> {
         let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
-        let answers = || {
-            let ago = self.consensus.view().member(to).and_then(|member| member.answered_ago);
-            ago.is_some_and(|ago| ago < asked.elapsed())
-        };
+        let answers =
+            || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
         let has_everything =
             || transfer_view(&self.consensus).voters.iter().any(|voter| voter.id == to && voter.caught_up);
         let missing = || not_now("that voter");
@@ -136,7 +133,7 @@ impl LeaderTransfer {
 
     async fn transfer(&self, to: MemberId, why: &str) {
         let view = self.consensus.view();
-        let name = view.member(to).map(|member| member.name.to_string()).unwrap_or_default();
+        let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
         self.consensus.transfer(to).await;
         soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;

@@ -58,8 +58,7 @@ impl Consensus {
     /// The entry after which a follower needs the log, if that is before `upto`.
     fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();
-        let answering =
-            view.members.iter().filter(|it| it.answered_ago.is_some_and(|ago| ago < GIVE_UP_AFTER));
+        let answering = view.members.iter().filter(|it| it.answered_within(GIVE_UP_AFTER));
         let needs = answering.filter_map(|member| {
             let snapshot = self.peer(member.id)?.sent_snapshot(view.term)?;
             Some(member.matched.map_or(snapshot, |matched| matched.max(snapshot)))

@@ -56,6 +56,11 @@ impl MemberView {
         self.incarnation != Incarnation::NONE
     }
 
+    /// On the leader: whether the member's last answer is younger than `time`.
+    pub fn answered_within(&self, time: Duration) -> bool {
+        self.answered_ago.is_some_and(|ago| ago < time)
+    }
+
     /// The URL that clients are told.
     pub fn client_url(&self) -> Option<String> {
         first_http(&self.client_urls).cloned()
@@ -127,6 +132,15 @@ pub struct View {
 impl View {
     pub fn member(&self, id: MemberId) -> Option<&MemberView> {
         self.members.iter().find(|member| member.id == id)
+    }
+
+    pub fn leading_member(&self) -> Option<&MemberView> {
+        self.member(self.leader?)
+    }
+
+    /// A member's name for a line in the log. Empty if there is no such member.
+    pub fn name_of(&self, id: MemberId) -> &str {
+        self.member(id).map_or("", |member| member.name.as_str())
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &MemberView> {

@@ -136,8 +136,7 @@ impl Health {
 /// The error for a write on a node that is not the leader.
 pub fn not_leader(consensus: &Consensus) -> Error {
     let view = consensus.view();
-    let leader = view.leader.filter(|leader| *leader != consensus.me());
-    match leader.and_then(|leader| view.member(leader)) {
+    match view.leading_member().filter(|leader| leader.id != consensus.me()) {
         Some(leader) => Error::NotLeader {
             role: view.role,
             leader: Some(LeaderHint { name: leader.name.clone(), url: leader.client_url() }),

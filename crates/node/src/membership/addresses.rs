@@ -216,8 +216,8 @@ impl Locator {
             tracing::error!(%error, "cannot save the new address of a member; a restart of this node will forget it");
         }
         addresses.set(member, moved);
-        let name = self.consensus.view().member(member).map(|member| member.name.to_string());
-        tracing::info!("{} is reached at {url} now, no longer at {before}", name.unwrap_or_default());
+        let view = self.consensus.view();
+        tracing::info!("{} is reached at {url} now, no longer at {before}", view.name_of(member));
     }
 }
 

@@ -145,8 +145,7 @@ impl Members {
 
     async fn ask_leader(self: &Arc<Self>, change: Change) -> Result<MembersChanged> {
         let view = self.consensus.view();
-        let leader = view.leader.and_then(|leader| view.member(leader));
-        let leader = leader.ok_or_else(|| not_leader(&self.consensus))?;
+        let leader = view.leading_member().ok_or_else(|| not_leader(&self.consensus))?;
         if leader.id != self.consensus.me() {
             return self.pass_on(leader, change).await;
         }
@@ -393,8 +392,7 @@ fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Resu
 }
 
 fn answers(consensus: &Consensus, member: &MemberView) -> bool {
-    let lease = consensus.timing().lease();
-    member.id == consensus.me() || member.answered_ago.is_some_and(|ago| ago < lease)
+    member.id == consensus.me() || member.answered_within(consensus.timing().lease())
 }
 
 /// Refuses a change after which too few voters would answer: it could not be finished. Who has answered
@@ -410,9 +408,8 @@ async fn majority_answers(
         let votes =
             |member: &&MemberView| (member.voter || Some(member.id) == added) && Some(member.id) != removed;
         let voters = view.members.iter().filter(votes);
-        let answers = |voter: &&MemberView| {
-            voter.id == consensus.me() || voter.answered_ago.is_some_and(|ago| ago < asked.elapsed())
-        };
+        let answers =
+            |voter: &&MemberView| voter.id == consensus.me() || voter.answered_within(asked.elapsed());
         (voters.clone().count(), voters.filter(answers).count())
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;

@@ -221,8 +221,7 @@ async fn judge(
     };
     let view = consensus.view();
     if view.leader != Some(consensus.me()) {
-        let leader = view.leader.and_then(|leader| view.member(leader));
-        return Err(match leader {
+        return Err(match view.leading_member() {
             Some(leader) => join_reply::Result::LeaderUrl(leader.url.clone()),
             None => wait("the cluster has no leader"),
         });

@@ -102,7 +102,7 @@ impl Session {
         let consensus = running.map(|running| &running.consensus);
         let view = consensus.map(Consensus::view);
         let view = view.as_ref();
-        let leader = view.and_then(|view| view.member(view.leader?));
+        let leader = view.and_then(View::leading_member);
 
         Status {
             name: node.config.name.clone(),

@@ -242,7 +242,7 @@ impl Driver {
         if Instant::now() < self.transfer_after || view.joint {
             return;
         }
-        let name = view.member(to).map(|member| member.name.to_string()).unwrap_or_default();
+        let name = view.name_of(to);
         let why = match self.consensus.fitness() {
             Fitness::DiskLow => "whose disk has more room",
             Fitness::DiskStalled => "whose disk answers",
