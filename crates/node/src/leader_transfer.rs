@@ -47,7 +47,7 @@ impl LeaderTransfer {
     /// or when no other member can take over.
     pub async fn give_up(&self, why: &str) {
         let timing = self.consensus.timing();
-        soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.unanswered() == 0).await;
+        soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.queue.unanswered() == 0).await;
         let deadline = Instant::now() + timing.allow(HAND_OVER, 6);
         while self.leads() && Instant::now() < deadline {
             let view = transfer_view(&self.consensus);
@@ -118,7 +118,7 @@ impl LeaderTransfer {
         if !soon(asked + prompt, answers).await {
             return Err(missing());
         }
-        let paused = tokio::time::timeout(prompt, self.writes.pause()).await;
+        let paused = tokio::time::timeout(prompt, self.writes.queue.pause()).await;
         let _paused = paused.map_err(|_| missing())??;
         if !soon(Instant::now() + prompt, has_everything).await {
             return Err(missing());

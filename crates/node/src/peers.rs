@@ -15,7 +15,7 @@ use crate::leader_transfer::LeaderTransfer;
 use crate::maintenance::state_check::StateComparer;
 use crate::membership::addresses::SenderPlace;
 use crate::membership::changes::Members;
-use crate::membership::hello::LocalNode;
+use crate::membership::hello::{LocalNode, log_id};
 use crate::membership::join;
 use crate::membership::register::Registration;
 use crate::membership::runs::LastRun;
@@ -25,7 +25,7 @@ use bellwether_base::env::net::Remote;
 use bellwether_base::env::tls::Certificate;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::peer_server::{Peer, PeerServer};
-use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName};
+use bellwether_base::types::{ClusterId, MemberId, MemberName};
 use bellwether_raft::Consensus;
 use bellwether_raft::network::ask::{Answer, MAX_QUESTIONS, Question};
 use bellwether_raft::network::connection::authority;
@@ -330,8 +330,8 @@ impl Peer for PeerService {
     async fn state_hash(&self, request: Request<pb::StateHashRequest>) -> Reply<pb::StateHashReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
-        let pb::LogId { term, index } = message.at.unwrap_or_default();
-        let answer = admitted.running.comparer.checks.answer(LogId { term, index }, message.format);
+        let at = log_id(message.at.unwrap_or_default());
+        let answer = admitted.running.comparer.checks.answer(at, message.format);
         admitted.answer(async { Ok(pb::StateHashReply { result: Some(answer) }) }).await
     }
 

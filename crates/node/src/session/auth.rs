@@ -46,6 +46,13 @@ impl Caller {
         }
     }
 
+    pub(super) fn user_name(&self) -> Option<&str> {
+        match self {
+            Caller::Anybody => None,
+            Caller::User { name, .. } => Some(name),
+        }
+    }
+
     fn who(&self) -> Who<'_> {
         match self {
             Caller::Anybody => Who::Anybody,
@@ -92,10 +99,7 @@ impl Session {
 
     /// Logs a change that only operators make, and whether it was done.
     pub(super) fn note<T>(&self, what: impl Display, outcome: &Result<T>) {
-        let by = match &self.caller {
-            Caller::Anybody => "anybody".to_owned(),
-            Caller::User { name, .. } => name.to_string(),
-        };
+        let by = self.caller.user_name().unwrap_or("anybody");
         let from =
             self.remote.as_ref().map_or_else(|| "here".to_owned(), |remote| remote.address.to_string());
         match outcome {

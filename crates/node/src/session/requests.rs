@@ -28,10 +28,7 @@ impl<S: Borrow<Session>> Tracked<S> {
     pub fn finish(&mut self, outcome: Outcome<'_>) {
         self.on_drop = None;
         let session: &Session = self.session.borrow();
-        let user = match session.caller() {
-            Caller::User { name, .. } => Some(&**name),
-            Caller::Anybody => None,
-        };
+        let user = session.caller().user_name();
         let address = session.remote.as_ref().map(|remote| remote.address);
         let finished = Finished { address, user, request: &self.request, outcome, ended: Instant::now() };
         session.node().requests.note(&finished);

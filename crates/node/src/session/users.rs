@@ -13,7 +13,7 @@ use bellwether_store::{Access, ROOT, Users};
 use super::login::hash_of;
 use super::ops::{Done, Permission, PermissionKind, UserChange};
 use super::tokens::KEY_BYTES;
-use super::{Caller, ReadOptions, Session, WriteOptions, Written};
+use super::{ReadOptions, Session, WriteOptions, Written};
 
 impl Session {
     /// Returns whether authentication is on, and the revision of the users.
@@ -37,7 +37,7 @@ impl Session {
     /// Returns the roles of a user. Users may ask for their own roles, `root` for all.
     pub async fn roles_of(&self, name: &str, options: ReadOptions) -> Result<Vec<String>> {
         self.readable(options).await?;
-        if self.user_name() != Some(name) {
+        if self.caller().user_name() != Some(name) {
             self.authorize_for("user-get", Access::Root)?;
         }
         let users = self.authorize(Access::Login)?.store.users();
@@ -49,7 +49,7 @@ impl Session {
     pub async fn permissions_of(&self, role: &str, options: ReadOptions) -> Result<Vec<Permission>> {
         self.readable(options).await?;
         let users = self.authorize(Access::Login)?.store.users();
-        let own = self.user_name().and_then(|name| users.user(name));
+        let own = self.caller().user_name().and_then(|name| users.user(name));
         if !own.is_some_and(|user| user.roles.iter().any(|own| own == role)) {
             self.authorize_for("role-get", Access::Root)?;
         }
@@ -63,13 +63,6 @@ impl Session {
             return Ok(vec![everything]);
         }
         Ok(known.permissions.clone())
-    }
-
-    fn user_name(&self) -> Option<&str> {
-        match self.caller() {
-            Caller::User { name, .. } => Some(name),
-            Caller::Anybody => None,
-        }
     }
 
     pub async fn change_users(&self, change: UserChange, options: WriteOptions) -> Result<Written<Done>> {

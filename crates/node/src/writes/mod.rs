@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use crate::event_log::writes::WriteLog;
@@ -317,17 +316,6 @@ impl Writes {
 
     pub fn formats(&self) -> LogFormats {
         self.versions.formats(&self.store, &self.consensus)
-    }
-
-    /// Returns when every batch is answered. No other batch starts until the result is dropped.
-    /// Then the next batch goes to the node that leads by that time.
-    pub async fn pause(&self) -> Result<OwnedSemaphorePermit> {
-        self.queue.pause().await
-    }
-
-    /// The number of writes that are not answered yet.
-    pub fn unanswered(&self) -> usize {
-        self.queue.unanswered()
     }
 
     /// This member, as the caller of its own commands.

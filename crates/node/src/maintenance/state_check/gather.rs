@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use crate::membership::hello::log_id_message;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, MemberId};
@@ -90,7 +91,7 @@ async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
     let control = peer.connection(Lane::Control).await.ok()?;
     let message = pb::StateHashRequest {
         header: Some(peer.header()),
-        at: Some(pb::LogId { term: at.term, index: at.index }),
+        at: Some(log_id_message(at)),
         format: STATE_HASH_FORMAT,
     };
     match peer.call(control.client().state_hash(message)).await {
