@@ -72,7 +72,7 @@ struct Admitted {
 
 impl Admitted {
     /// Answers one message, both subject to the link.
-    async fn answer<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
+    async fn send_reply<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
         let Some(link) = &self.link else { return answering.await.map(Response::new) };
         link.receive.carry(Lane::Control).await;
         let answer = answering.await;
@@ -82,7 +82,7 @@ impl Admitted {
 
     /// Answers a transfer, which fails when the link is cut: one that just stood still would be
     /// waited for, and nothing else sent, long after the link is whole again.
-    async fn answer_transfer<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
+    async fn send_transfer_reply<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
         let Some(link) = &self.link else { return answering.await.map(Response::new) };
         let answer = link.carry_transfer(answering).await;
         answer.ok_or_else(|| Status::unavailable(LINK_IS_CUT))?.map(Response::new)
@@ -210,7 +210,7 @@ pub async fn watch_refusals(health: Arc<Health>, mut refusals: mpsc::UnboundedRe
 
 /// `None` if the laboratory has lost the question or its answer. Pings measure the real network, so it lets
 /// them pass.
-async fn answer(admitted: Arc<Admitted>, question: pb::Question) -> Option<pb::Answer> {
+async fn handle_question(admitted: Arc<Admitted>, question: pb::Question) -> Option<pb::Answer> {
     let running = &admitted.running;
     let link = admitted.link.as_ref().filter(|_| !matches!(question.question, Some(Question::Ping(_))));
     if let Some(link) = link {
@@ -289,7 +289,7 @@ impl Peer for PeerService {
         let admitted = Arc::new(self.admit(&sender, first.header.as_ref()).await?);
         // A broken stream ends the input; who asks opens another one.
         let questions = questions.scan((), |(), question| std::future::ready(question.ok()));
-        let answers = questions.map(move |question| answer(admitted.clone(), question));
+        let answers = questions.map(move |question| handle_question(admitted.clone(), question));
         Ok(Response::new(Box::pin(
             answers.buffer_unordered(MAX_QUESTIONS).filter_map(std::future::ready).map(Ok),
         )))
@@ -298,19 +298,19 @@ impl Peer for PeerService {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Reply<pb::VoteReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
-        admitted.answer(admitted.running.consensus.server().vote(message)).await
+        admitted.send_reply(admitted.running.consensus.server().vote(message)).await
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Reply<pb::VoteReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
-        admitted.answer(admitted.running.consensus.server().pre_vote(message)).await
+        admitted.send_reply(admitted.running.consensus.server().pre_vote(message)).await
     }
 
     async fn transfer_leader(&self, request: Request<pb::TransferRequest>) -> Reply<pb::TransferReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
-        admitted.answer(admitted.running.consensus.server().transfer_leader(message)).await
+        admitted.send_reply(admitted.running.consensus.server().transfer_leader(message)).await
     }
 
     async fn install_snapshot(
@@ -324,15 +324,17 @@ impl Peer for PeerService {
             return Err(Status::invalid_argument("a snapshot without its header"));
         };
         let admitted = self.admit(&sender, header.header.as_ref()).await?;
-        admitted.answer_transfer(admitted.running.consensus.server().install_snapshot(header, parts)).await
+        admitted
+            .send_transfer_reply(admitted.running.consensus.server().install_snapshot(header, parts))
+            .await
     }
 
     async fn state_hash(&self, request: Request<pb::StateHashRequest>) -> Reply<pb::StateHashReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let at = log_id(message.at.unwrap_or_default());
-        let answer = admitted.running.comparer.checks.answer(at, message.format);
-        admitted.answer(async { Ok(pb::StateHashReply { result: Some(answer) }) }).await
+        let answer = admitted.running.comparer.checks.hash_at(at, message.format);
+        admitted.send_reply(async { Ok(pb::StateHashReply { result: Some(answer) }) }).await
     }
 
     async fn change_members(
@@ -342,7 +344,7 @@ impl Peer for PeerService {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let members = &admitted.running.members;
-        admitted.answer(async { Ok(members.change_for(message.change).await) }).await
+        admitted.send_reply(async { Ok(members.change_for(message.change).await) }).await
     }
 }
 

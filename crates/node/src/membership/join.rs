@@ -196,15 +196,15 @@ pub async fn let_in(
     request: pb::JoinRequest,
     from: Option<IpAddr>,
 ) -> pb::JoinReply {
-    let judged = match members {
-        Some(members) => judge(members, &request, from).await,
+    let added = match members {
+        Some(members) => add_learner(members, &request, from).await,
         None => Err(wait("this node is starting")),
     };
-    let result = judged.map_or_else(|answer| answer, |accepted| join_reply::Result::Accepted(accepted.0));
+    let result = added.map_or_else(|answer| answer, |accepted| join_reply::Result::Accepted(accepted.0));
     pb::JoinReply { result: Some(result) }
 }
 
-async fn judge(
+async fn add_learner(
     members: &Members,
     request: &pb::JoinRequest,
     from: Option<IpAddr>,

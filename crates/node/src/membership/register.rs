@@ -329,7 +329,7 @@ impl Registration {
     /// Refuses a message of a run that is a copy.
     pub async fn check_run(&self, from: MemberId, last: LastRun) -> Result<(), Status> {
         let run = last.run;
-        match self.runs.judge(from, &last) {
+        match self.runs.classify(from, &last) {
             Verdict::Known => Ok(()),
             Verdict::Copy { .. } if self.has_cluster_gone_on_with(from, run).await => Ok(()),
             Verdict::Copy { known } => Err(self.copied(from, run, known)),

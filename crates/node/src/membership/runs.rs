@@ -79,7 +79,7 @@ impl Runs {
         Ok(Self { disk, known: Mutex::new(known), alarmed: Mutex::default() })
     }
 
-    pub fn judge(&self, member: MemberId, last: &LastRun) -> Verdict {
+    pub fn classify(&self, member: MemberId, last: &LastRun) -> Verdict {
         match self.known.lock().get(&member) {
             None => Verdict::Newer,
             Some(known) if last.is_news_after(known) => Verdict::Newer,
@@ -162,10 +162,10 @@ mod tests {
         accept(&load(&disk), run(3, 1)).expect("accepted");
         let runs = load(&disk);
         let known = Run { starts: 3, nonce: 1 };
-        assert_eq!(runs.judge(PEER, &run(3, 1)), Verdict::Known);
-        assert_eq!(runs.judge(PEER, &run(4, 2)), Verdict::Newer);
-        assert_eq!(runs.judge(PEER, &run(3, 2)), Verdict::Copy { known });
-        assert_eq!(runs.judge(PEER, &run(2, 1)), Verdict::Copy { known });
+        assert_eq!(runs.classify(PEER, &run(3, 1)), Verdict::Known);
+        assert_eq!(runs.classify(PEER, &run(4, 2)), Verdict::Newer);
+        assert_eq!(runs.classify(PEER, &run(3, 2)), Verdict::Copy { known });
+        assert_eq!(runs.classify(PEER, &run(2, 1)), Verdict::Copy { known });
     }
 
     #[test]
@@ -176,7 +176,7 @@ mod tests {
         // An older version has written the run down without the addresses.
         accept(&load(&disk), run(3, 1)).expect("accepted");
         let runs = load(&disk);
-        assert_eq!(runs.judge(PEER, &at(3, "http://a:1")), Verdict::Newer);
+        assert_eq!(runs.classify(PEER, &at(3, "http://a:1")), Verdict::Newer);
         accept(&runs, at(3, "http://a:1")).expect("accepted");
         accept(&runs, run(3, 1)).expect("a member of that version says it again");
         assert_eq!(known(&load(&disk)), ["http://a:1"]);
@@ -195,7 +195,7 @@ mod tests {
                 disk.stop_after(operations);
                 let accepted = accept(&runs, run(2, 2)).is_ok();
                 disk.crash(&mut SmallRng::seed_from_u64(seed));
-                let newer = load(&disk).judge(PEER, &run(2, 2));
+                let newer = load(&disk).classify(PEER, &run(2, 2));
                 let allowed: &[Verdict] =
                     if accepted { &[Verdict::Known] } else { &[Verdict::Known, Verdict::Newer] };
                 assert!(allowed.contains(&newer), "{operations} {seed}: {newer:?}");
@@ -210,8 +210,8 @@ mod tests {
         accept(&runs, run(1, 1)).expect("accepted");
         disk.fail_next_sync();
         assert!(accept(&runs, run(2, 2)).is_err());
-        assert_eq!(runs.judge(PEER, &run(2, 2)), Verdict::Newer, "it is asked for again");
+        assert_eq!(runs.classify(PEER, &run(2, 2)), Verdict::Newer, "it is asked for again");
         accept(&runs, run(2, 2)).expect("accepted");
-        assert_eq!(load(&disk).judge(PEER, &run(2, 2)), Verdict::Known);
+        assert_eq!(load(&disk).classify(PEER, &run(2, 2)), Verdict::Known);
     }
 }

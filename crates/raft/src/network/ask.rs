@@ -100,7 +100,7 @@ impl Waiting {
         Ok((self.last_id, answer))
     }
 
-    fn answer(&mut self, answer: pb::Answer) {
+    fn deliver(&mut self, answer: pb::Answer) {
         let outcome = match answer.answer {
             Some(Answer::Failed(why)) => Err(Status::aborted(why)),
             Some(answer) => Ok(answer),
@@ -132,7 +132,7 @@ async fn listen(
             let mut answers = response.into_inner();
             loop {
                 match answers.message().await {
-                    Ok(Some(answer)) => waiting.lock().answer(answer),
+                    Ok(Some(answer)) => waiting.lock().deliver(answer),
                     Ok(None) => break Status::unavailable("the peer closed the connection"),
                     Err(status) => break status,
                 }
@@ -165,11 +165,11 @@ mod tests {
     fn answers_reach_their_questions_in_any_order() {
         let mut waiting = Waiting::default();
         let ((first, mut to_first), (second, mut to_second)) = (asked(&mut waiting), asked(&mut waiting));
-        waiting.answer(read_index(second, 2));
-        waiting.answer(read_index(second, 3));
+        waiting.deliver(read_index(second, 2));
+        waiting.deliver(read_index(second, 3));
         assert_eq!(heard(&mut to_first), None);
         assert_eq!(heard(&mut to_second), Some(Ok(read_index(0, 2).answer.expect("set"))));
-        waiting.answer(pb::Answer { id: first, answer: Some(Answer::Failed("no".to_owned())) });
+        waiting.deliver(pb::Answer { id: first, answer: Some(Answer::Failed("no".to_owned())) });
         assert_eq!(heard(&mut to_first), Some(Err(tonic::Code::Aborted)));
     }
 

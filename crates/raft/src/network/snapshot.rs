@@ -62,7 +62,7 @@ impl Transfer {
     }
 
     /// Returns the answer of `call`, or `None` if the transfer makes no progress.
-    async fn answer<T>(&self, call: impl Future<Output = T>) -> Option<T> {
+    async fn unless_stalled<T>(&self, call: impl Future<Output = T>) -> Option<T> {
         let mut call = pin!(call);
         loop {
             let due = *self.due.lock();
@@ -183,7 +183,7 @@ async fn send_whole(
     let (parts, _revoker) = revocable(Box::pin(parts));
     let mut client = connection.client();
     let answer = tokio::select! { biased;
-        answer = transfer.answer(client.install_snapshot(parts)) => answer,
+        answer = transfer.unless_stalled(client.install_snapshot(parts)) => answer,
         () = until_silent(&connection) => None,
     };
     let sent = match answer {
@@ -208,7 +208,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_transfer_without_progress_fails_soon() {
         let began = Instant::now();
-        assert_eq!(Transfer::begin().answer(std::future::pending::<()>()).await, None);
+        assert_eq!(Transfer::begin().unless_stalled(std::future::pending::<()>()).await, None);
         assert_eq!(began.elapsed(), SNAPSHOT_STALL);
     }
 
@@ -223,6 +223,6 @@ mod tests {
             transfer.expect_within(INSTALL_TIMEOUT);
             tokio::time::sleep(INSTALL_TIMEOUT * 9 / 10).await;
         };
-        assert_eq!(transfer.answer(taking).await, Some(()));
+        assert_eq!(transfer.unless_stalled(taking).await, Some(()));
     }
 }

@@ -17,7 +17,7 @@ use bellwether_raft::network::pool::{Lane, Peer};
 use bellwether_raft::view::MemberView;
 use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
-use super::judge::{Holds, Report, Verdict, judge};
+use super::judge::{Holds, Report, Verdict, compare_hashes};
 
 /// Pause between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub async fn verdict(consensus: &Consensus, at: LogId, proposer: MemberId, mine:
             holds: answers.get(&member.id).copied().unwrap_or(Holds::NotYet),
         };
         let reports: Vec<Report> = members.iter().map(report).collect();
-        let verdict = judge(mine, proposer, &reports);
+        let verdict = compare_hashes(mine, proposer, &reports);
         let complete = reports.iter().all(|report| report.holds != Holds::NotYet);
         let enough = match verdict.is_settled() {
             true => began.elapsed() > GRACE,

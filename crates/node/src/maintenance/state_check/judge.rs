@@ -72,7 +72,7 @@ impl Verdict {
 
 /// Judges the member whose hash is `mine`. `reports` has all members, including that one. `leader`
 /// proposed the comparison.
-pub fn judge(mine: StateHash, leader: MemberId, reports: &[Report]) -> Verdict {
+pub fn compare_hashes(mine: StateHash, leader: MemberId, reports: &[Report]) -> Verdict {
     let holding = |wanted: &dyn Fn(StateHash) -> bool| -> Vec<MemberName> {
         let holders =
             reports.iter().filter(|report| matches!(report.holds, Holds::Hash(hash) if wanted(hash)));
@@ -130,7 +130,7 @@ mod tests {
             Holds::Hash(hash) => Some(*hash),
             _ => None,
         });
-        own.map(|mine| judge(mine, MemberId(1), &reports)).collect()
+        own.map(|mine| compare_hashes(mine, MemberId(1), &reports)).collect()
     }
 
     #[test]

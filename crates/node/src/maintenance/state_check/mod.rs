@@ -79,7 +79,7 @@ impl Checks {
     }
 
     /// The answer to another member that asks for the hash at a mark.
-    pub fn answer(&self, at: LogId, format: u32) -> Answer {
+    pub fn hash_at(&self, at: LogId, format: u32) -> Answer {
         let known = self.known.lock();
         let found = known.iter().find(|(known, _)| *known == at);
         let passed = known.back().is_some_and(|(last, _)| last.index > at.index);
@@ -244,19 +244,19 @@ mod tests {
     fn a_hash_is_told_while_it_is_kept_and_asked_for_again_until_it_is_passed() {
         let checks = Checks::new(Duration::from_secs(1));
         let format = STATE_HASH_FORMAT;
-        assert_eq!(checks.answer(at(5), format), Answer::Later(true));
+        assert_eq!(checks.hash_at(at(5), format), Answer::Later(true));
         checks.remember(at(5), [5; 32]);
-        assert_eq!(checks.answer(at(5), format), Answer::Hash(vec![5; 32].into()));
-        assert_eq!(checks.answer(at(5), format + 1), Answer::Never(true), "another format");
-        assert_eq!(checks.answer(at(4), format), Answer::Never(true), "passed, and never read through");
-        assert_eq!(checks.answer(at(6), format), Answer::Later(true));
+        assert_eq!(checks.hash_at(at(5), format), Answer::Hash(vec![5; 32].into()));
+        assert_eq!(checks.hash_at(at(5), format + 1), Answer::Never(true), "another format");
+        assert_eq!(checks.hash_at(at(4), format), Answer::Never(true), "passed, and never read through");
+        assert_eq!(checks.hash_at(at(6), format), Answer::Later(true));
         (10..10 + KEPT_HASHES as u64).for_each(|index| checks.remember(at(index), [1; 32]));
-        assert_eq!(checks.answer(at(5), format), Answer::Never(true), "forgotten");
+        assert_eq!(checks.hash_at(at(5), format), Answer::Never(true), "forgotten");
     }
 
     #[test]
     fn a_node_that_does_not_compare_says_so() {
         let off = Checks::new(Duration::ZERO);
-        assert_eq!(off.answer(at(5), STATE_HASH_FORMAT), Answer::Never(true));
+        assert_eq!(off.hash_at(at(5), STATE_HASH_FORMAT), Answer::Never(true));
     }
 }

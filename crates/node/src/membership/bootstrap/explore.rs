@@ -107,7 +107,7 @@ fn me(node: usize, state: &NodeState) -> Me {
     }
 }
 
-fn answer(node: usize, said: &Said) -> Answer {
+fn hello_answer(node: usize, said: &Said) -> Answer {
     let known = |(other, life): (usize, &Option<u8>)| {
         life.map(|life| Acquaintance {
             url: url(other),
@@ -178,7 +178,7 @@ fn decision(node: usize, state: &NodeState) -> Decided {
 fn ask_the_code(node: usize, state: &NodeState) -> Decided {
     let peers = (0..NODES).filter(|peer| *peer != node);
     let heard =
-        |peer: usize| state.round[peer].as_ref().map(|said| answer(peer, said)).ok_or(NoAnswer::Silent);
+        |peer: usize| state.round[peer].as_ref().map(|said| hello_answer(peer, said)).ok_or(NoAnswer::Silent);
     let answers: Vec<_> = peers.map(|peer| (url(peer), heard(peer))).collect();
     let me = me(node, state);
     if state.begun {
