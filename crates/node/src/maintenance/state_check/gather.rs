@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use crate::membership::hello::log_id_message;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, MemberId};
@@ -16,7 +17,7 @@ use bellwether_raft::network::pool::{Lane, Peer};
 use bellwether_raft::view::MemberView;
 use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
-use super::judge::{Holds, Report, Verdict, judge};
+use super::judge::{Holds, Report, Verdict, compare_hashes};
 
 /// Pause between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -47,7 +48,7 @@ pub async fn verdict(consensus: &Consensus, at: LogId, proposer: MemberId, mine:
             holds: answers.get(&member.id).copied().unwrap_or(Holds::NotYet),
         };
         let reports: Vec<Report> = members.iter().map(report).collect();
-        let verdict = judge(mine, proposer, &reports);
+        let verdict = compare_hashes(mine, proposer, &reports);
         let complete = reports.iter().all(|report| report.holds != Holds::NotYet);
         let enough = match verdict.is_settled() {
             true => began.elapsed() > GRACE,
@@ -90,7 +91,7 @@ async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
     let control = peer.connection(Lane::Control).await.ok()?;
     let message = pb::StateHashRequest {
         header: Some(peer.header()),
-        at: Some(pb::LogId { term: at.term, index: at.index }),
+        at: Some(log_id_message(at)),
         format: STATE_HASH_FORMAT,
     };
     match peer.call(control.client().state_hash(message)).await {
