@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::application::{Everything, Probes, Services};
-use crate::transport::{self, Door, DoorSecurity, Entrance};
+use crate::transport::{self, BoundListener, ListenerSettings, TlsMode};
 use bellwether_api::limits::{Limits, PROBE_CONNECTIONS, RESERVED_CONNECTIONS};
 use bellwether_base::env::net::{Audience, Listener, bind_file};
 use bellwether_base::env::threads::run_on;
@@ -130,12 +130,13 @@ impl Ports {
         let listener = bind(world, accepting, &config.listen, config.port, "PORT").await?;
         let config = Config { port: listener.local_addr()?.port(), ..config.clone() };
         let audience = if config.separates_clients() { Audience::Members } else { Audience::Everybody };
-        let mut entrances = vec![Entrance { listener, door: Door { audience, ..Door::default() } }];
+        let settings = ListenerSettings { audience, ..Default::default() };
+        let mut listeners = vec![BoundListener { listener, settings }];
         let Listeners { members, clients, probes, .. } = &config.listeners;
         for url in members {
             let listener = listen(world, accepting, url, "LISTEN_PEER_URLS").await?;
-            let door = Door { audience: Audience::Members, ..Door::default() };
-            entrances.push(Entrance { listener, door });
+            let settings = ListenerSettings { audience: Audience::Members, ..Default::default() };
+            listeners.push(BoundListener { listener, settings });
         }
         for (index, url) in clients.iter().enumerate() {
             // One address may be there twice, with http and with https.
@@ -144,12 +145,13 @@ impl Ports {
             }
             let listener = listen(world, accepting, url, "LISTEN_CLIENT_URLS").await?;
             let is_there = |uses_tls| clients.contains(&ListenUrl { uses_tls, ..url.clone() });
-            let security = match (is_there(true), is_there(false)) {
-                (true, true) => DoorSecurity::Both,
-                (true, false) => DoorSecurity::ByCertificate,
-                (false, _) => DoorSecurity::Plain,
+            let tls = match (is_there(true), is_there(false)) {
+                (true, true) => TlsMode::Both,
+                (true, false) => TlsMode::ByCertificate,
+                (false, _) => TlsMode::Plain,
             };
-            entrances.push(Entrance { listener, door: Door { audience: Audience::Clients, security } });
+            let settings = ListenerSettings { audience: Audience::Clients, tls };
+            listeners.push(BoundListener { listener, settings });
         }
         let services = Arc::<OnceLock<Services>>::default();
         let metrics = Arc::<Metrics>::default();
@@ -161,7 +163,7 @@ impl Ports {
         // h2 forgets reset streams by the real clock, on which a simulated history must not depend.
         let reset_memory = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
         let serving = transport::serve(
-            entrances,
+            listeners,
             Everything(services.clone()),
             Limits { reset_memory, ..Limits::from(&config) },
             metrics.clone(),

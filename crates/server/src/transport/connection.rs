@@ -27,7 +27,7 @@ use super::greeting::{Greeting, Watched};
 use super::leftover::lend;
 use super::reply::Tracked;
 use super::websocket::Socket;
-use super::{Application, Door, DoorSecurity, FLUSH_TIMEOUT, Life, RequestBody, Server, http2};
+use super::{Application, FLUSH_TIMEOUT, Life, ListenerSettings, RequestBody, Server, TlsMode, http2};
 use bellwether_api::ReplyBody;
 use bellwether_api::event_source;
 use bellwether_api::limits::Limits;
@@ -40,7 +40,7 @@ use bellwether_base::env::{Security, Tls};
 pub struct Arrival {
     pub stream: BoxStream,
     pub address: SocketAddr,
-    pub door: Door,
+    pub settings: ListenerSettings,
     /// The runtime that accepted the connection.
     pub accepted_on: runtime::Id,
     /// True if the limit of connections had been reached. As long as that lasts, a client on this connection
@@ -50,13 +50,13 @@ pub struct Arrival {
 
 /// Serves one connection until it ends or is cut off.
 pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activity: Arc<Activity>) {
-    let Arrival { stream, address, door, accepted_on, full } = arrival;
+    let Arrival { stream, address, settings, accepted_on, full } = arrival;
     let is_here = Handle::current().id() == accepted_on;
     let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
     let mut io = Watched::new(stream, activity.clone(), &server.metrics);
     let identified = tokio::select! {
         biased;
-        identified = under_deadlines(&server, &activity, identify(&mut io, &server, door)) => identified,
+        identified = under_deadlines(&server, &activity, identify(&mut io, &server, settings)) => identified,
         // A client that has sent nothing yet has no current request.
         () = server.ending.draining.cancelled() => return,
     };
@@ -70,13 +70,13 @@ pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activ
         // The client is gone, or has sent nothing in time.
         _ => return,
     };
-    let must_be_secure = door.security == DoorSecurity::ByCertificate
+    let must_be_secure = settings.tls == TlsMode::ByCertificate
         && server.security.tls.as_ref().is_some_and(Tls::is_for_clients);
     let lacks_tls = must_be_secure && shown.is_none();
     let certificate = shown.and_then(|shown| shown.certificate);
     let tls = server.security.tls.clone().zip(certificate.clone());
     let user = tls.as_ref().and_then(|(tls, certificate)| tls.user_of(certificate));
-    let remote = Remote { user, certificate, audience: door.audience, ..Remote::new(address) };
+    let remote = Remote { user, certificate, audience: settings.audience, ..Remote::new(address) };
     let remote = Arc::new(remote);
     let requests = Requests { server, activity, full, greeting, remote, lacks_tls };
     let serving = serve(io, requests);
@@ -109,14 +109,14 @@ async fn serve<A: Application>(io: Watched, requests: Requests<A>) {
 async fn identify<A: Application>(
     io: &mut Watched,
     server: &Server<A>,
-    door: Door,
+    settings: ListenerSettings,
 ) -> io::Result<(Greeting, Option<TlsPeer>)> {
     let Security { secret, tls, .. } = &server.security;
-    let shown = io.secure(tls.as_ref().filter(|_| door.security != DoorSecurity::Plain)).await?;
+    let shown = io.secure(tls.as_ref().filter(|_| settings.tls != TlsMode::Plain)).await?;
     let greeting = io.greeting(&server.metrics).await?;
     let came_as_member = shown.as_ref().map(|shown| shown.is_member);
     match (greeting, came_as_member) {
-        (Greeting::Member, _) if door.audience == Audience::Clients => {
+        (Greeting::Member, _) if settings.audience == Audience::Clients => {
             return Err(stranger("this address is for clients: PEERS must name the addresses for members"));
         }
         (Greeting::Member, None) if tls.is_some() => {

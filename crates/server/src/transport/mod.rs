@@ -129,14 +129,14 @@ impl Application for axum::Router {
 
 /// The rules for connections to one of the server's addresses.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Door {
+pub struct ListenerSettings {
     pub audience: Audience,
-    pub security: DoorSecurity,
+    pub tls: TlsMode,
 }
 
 /// Whether clients speak TLS at an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum DoorSecurity {
+pub enum TlsMode {
     /// They do if the server has a certificate.
     #[default]
     ByCertificate,
@@ -146,24 +146,24 @@ pub enum DoorSecurity {
     Both,
 }
 
-/// An address of the server.
-pub struct Entrance {
+/// A listener on one of the server's addresses, with its settings.
+pub struct BoundListener {
     pub listener: Box<dyn Listener>,
-    pub door: Door,
+    pub settings: ListenerSettings,
 }
 
-impl From<Box<dyn Listener>> for Entrance {
+impl From<Box<dyn Listener>> for BoundListener {
     fn from(listener: Box<dyn Listener>) -> Self {
-        Self { listener, door: Door::default() }
+        Self { listener, settings: ListenerSettings::default() }
     }
 }
 
 /// Accepts the next connection at any of the addresses. If several have one, the first address wins, so that
 /// members with an address of their own do not wait for clients.
-async fn accept(entrances: &mut [Entrance]) -> io::Result<(BoxStream, SocketAddr, Door)> {
-    let accepting = entrances.iter_mut().map(|Entrance { listener, door }| {
-        let door = *door;
-        listener.accept().map_ok(move |(stream, address)| (stream, address, door))
+async fn accept(listeners: &mut [BoundListener]) -> io::Result<(BoxStream, SocketAddr, ListenerSettings)> {
+    let accepting = listeners.iter_mut().map(|BoundListener { listener, settings }| {
+        let settings = *settings;
+        listener.accept().map_ok(move |(stream, address)| (stream, address, settings))
     });
     select_all(accepting).await.0
 }
@@ -194,10 +194,10 @@ impl<A> Server<A> {
     }
 }
 
-/// Serves `app` at the `entrances` until `shutdown` resolves, and then drains. Returns when every connection
+/// Serves `app` on the `listeners` until `shutdown` resolves, and then drains. Returns when every connection
 /// is closed. The connections are spread over the serving threads.
 pub async fn serve<A: Application>(
-    mut entrances: Vec<Entrance>,
+    mut listeners: Vec<BoundListener>,
     app: A,
     limits: Limits,
     metrics: Arc<Metrics>,
@@ -217,10 +217,10 @@ pub async fn serve<A: Application>(
             Some(_) = connections.tasks.join_next() => {
                 server.set_open(connections.tasks.len());
             }
-            accepted = accept(&mut entrances) => match accepted {
-                Ok((stream, address, door)) => {
+            accepted = accept(&mut listeners) => match accepted {
+                Ok((stream, address, settings)) => {
                     accepts = true;
-                    connections.admit(stream, address, door, &server);
+                    connections.admit(stream, address, settings, &server);
                 }
                 Err(error) => {
                     // This happens twenty times a second while the error lasts, but it is logged only once.
@@ -232,7 +232,7 @@ pub async fn serve<A: Application>(
             },
         }
     }
-    drop(entrances);
+    drop(listeners);
     drain(&server, connections.tasks).await;
     Ok(())
 }
@@ -250,7 +250,7 @@ impl Connections {
         &mut self,
         stream: BoxStream,
         address: SocketAddr,
-        door: Door,
+        settings: ListenerSettings,
         server: &Arc<Server<A>>,
     ) {
         let Limits { max_connections, reserved_connections, .. } = server.limits;
@@ -260,7 +260,7 @@ impl Connections {
             return;
         }
         let activity = Activity::new(server.busy.clone(), &server.ending.draining);
-        let arrival = Arrival { stream, address, door, accepted_on: Handle::current().id(), full };
+        let arrival = Arrival { stream, address, settings, accepted_on: Handle::current().id(), full };
         let running = connection::run(arrival, server.clone(), activity.clone());
         let task = self.tasks.spawn_on(running, &server.threads.next_serving());
         if full {
