@@ -4,6 +4,7 @@
 mod peers;
 pub mod quantile;
 pub mod requests;
+pub mod scrape;
 mod timings;
 mod traffic;
 

@@ -5,8 +5,7 @@ use std::fmt;
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
@@ -14,6 +13,7 @@ use prometheus_client::registry::Registry;
 use super::error::{ApiError, ApiResult};
 use super::{reply, scrape_facts, scrape_text};
 use bellwether_base::metrics::as_gauge;
+use bellwether_base::metrics::scrape::{family, gauge, metric};
 use bellwether_base::types::Role;
 use bellwether_node::session::ops::StoreStats;
 use bellwether_node::{MemberStatus, Session, Status};
@@ -63,26 +63,19 @@ impl fmt::Debug for Figures {
 
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        encode(&self.0.status(), &self.0.stats(), &mut encoder)?;
-        scrape_facts::encode(&self.0.measurements(), &mut encoder)?;
-        let name = "bellwether_log_disk_bytes";
-        let gauge = encoder.encode_descriptor(name, "Bytes of the log on disk", None, MetricType::Gauge)?;
-        as_gauge(self.0.log_disk_bytes()).encode(gauge)?;
-        let (name, help) = ("bellwether_audit_records_lost", "Audit records that could not be written");
-        let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        ConstCounter::new(self.0.lost_audit_records()).encode(counter)?;
+        let encoder = &mut encoder;
+        encode(&self.0.status(), &self.0.stats(), encoder)?;
+        scrape_facts::encode(&self.0.measurements(), encoder)?;
+        gauge(encoder, "bellwether_log_disk_bytes", "Bytes of the log on disk", self.0.log_disk_bytes())?;
+        let lost = ConstCounter::new(self.0.lost_audit_records());
+        metric(encoder, "bellwether_audit_records_lost", "Audit records that could not be written", lost)?;
         let Some(free) = self.0.free_disk_bytes() else { return Ok(()) };
-        let name = "bellwether_disk_free_bytes";
-        let gauge = encoder.encode_descriptor(name, "Free bytes on the disk", None, MetricType::Gauge)?;
-        as_gauge(free).encode(gauge)
+        gauge(encoder, "bellwether_disk_free_bytes", "Free bytes on the disk", free)
     }
 }
 
 fn encode(status: &Status, stats: &StoreStats, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let mut plain = |name: &str, help: &str, value: u64| {
-        let name = format!("bellwether_{name}");
-        as_gauge(value).encode(encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?)
-    };
+    let mut plain = |name, help, value| gauge(encoder, &format!("bellwether_{name}"), help, value);
     plain("is_leader", "1 when this node leads, backed by a quorum", (status.role == Role::Leader).into())?;
     plain("has_leader", "1 when this node knows a leader", status.leader.is_some().into())?;
     plain("ready", "1 when this node is ready to serve", status.not_ready.is_none().into())?;
@@ -104,17 +97,16 @@ fn encode(status: &Status, stats: &StoreStats, encoder: &mut DescriptorEncoder<'
 
 /// The measured round trips, the timeout that follows from them, and the snapshots under way.
 fn network(status: &Status, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let (name, help) =
-        ("bellwether_election_timeout_seconds", "The silence after which a leader is given up");
+    let help = "The silence after which a leader is given up";
     let timeout = ConstGauge::new(status.election_timeout.as_secs_f64());
-    timeout.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+    metric(encoder, "bellwether_election_timeout_seconds", help, timeout)?;
 
     let mut by_member = |name: &str, help: &str, value: fn(&MemberStatus) -> Option<f64>| {
-        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        status.members.iter().try_for_each(|member| {
-            let Some(value) = value(member) else { return Ok(()) };
-            ConstGauge::new(value).encode(metric.encode_family(&[("member", member.name.as_str())])?)
-        })
+        let series = status
+            .members
+            .iter()
+            .filter_map(|member| Some(([("member", member.name.as_str())], ConstGauge::new(value(member)?))));
+        family(encoder, name, help, series)
     };
     by_member("bellwether_round_trip_seconds", "The measured round trip to that member", |member| {
         Some(member.round_trip?.as_secs_f64())
@@ -129,44 +121,24 @@ fn network(status: &Status, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result 
     })
 }
 
-type Labels<'a> = [(&'static str, &'a str)];
-
-fn labelled(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    rows: &[(&Labels<'_>, u64)],
-) -> fmt::Result {
-    let name = format!("bellwether_{name}");
-    let mut metric = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
-    for (labels, value) in rows {
-        as_gauge(*value).encode(metric.encode_family(labels)?)?;
-    }
-    Ok(())
-}
-
 /// One series for each role, with 1 for the role that this node plays.
 fn roles(status: &Status, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let all = [Role::Leader, Role::Follower, Role::Candidate];
-    let labels = all.map(|role| [("role", role.as_str())]);
-    let rows = std::array::from_fn::<_, 3, _>(|i| (&labels[i][..], u64::from(all[i] == status.role)));
-    labelled(encoder, "role", "1 for the role this node plays", &rows)
+    let series = all.map(|role| ([("role", role.as_str())], as_gauge((role == status.role).into())));
+    family(encoder, "bellwether_role", "1 for the role this node plays", series)
 }
 
 /// The number of entries that each member lacks. Only the leader knows these numbers.
 fn lags(status: &Status, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let last = status.last_log.unwrap_or(0);
     let others = status.members.iter().filter(|member| Some(member.id) != status.member);
-    let lags: Vec<_> = others
-        .filter(|_| status.role == Role::Leader)
-        .map(|member| {
-            // If no entry has matched yet, the member lacks all of them, including entry 0.
-            let lag = member.matched.map_or(last + 1, |matched| last.saturating_sub(matched));
-            ([("peer", member.name.as_str())], lag)
-        })
-        .collect();
-    let rows: Vec<_> = lags.iter().map(|(labels, lag)| (&labels[..], *lag)).collect();
-    labelled(encoder, "follower_lag_entries", "Entries not yet known to be on that member's disk", &rows)
+    let lags = others.filter(|_| status.role == Role::Leader).map(|member| {
+        // If no entry has matched yet, the member lacks all of them, including entry 0.
+        let lag = member.matched.map_or(last + 1, |matched| last.saturating_sub(matched));
+        ([("peer", member.name.as_str())], as_gauge(lag))
+    });
+    let help = "Entries not yet known to be on that member's disk";
+    family(encoder, "bellwether_follower_lag_entries", help, lags)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use bellwether_base::metrics::scrape::family;
 use bellwether_doctor::Facts;
 
 /// A gauge has no series while its value is unknown.
@@ -30,29 +31,19 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
         value.map_or(Ok(()), |value| ConstGauge::new(value).encode(gauge))?;
     }
 
-    let mut seconds = |name, help, label, values: &[(&str, f64)]| {
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        values.iter().try_for_each(|(of, ms)| {
-            ConstGauge::new(ms / 1000.0).encode(family.encode_family(&[(label, *of)])?)
-        })
-    };
+    let seconds = |ms: f64| ConstGauge::new(ms / 1000.0);
     let delays = [("core", facts.core_delay_ms), ("serving", facts.serving_delay_ms)];
-    seconds(
-        "bellwether_scheduling_delay_seconds",
-        "The recent wait of a task for its thread",
-        "thread",
-        &delays,
-    )?;
-    let members = facts.members.iter();
-    let times: Vec<_> =
-        members.clone().filter_map(|it| Some((&it.node_id[..], it.replication?.ms))).collect();
-    seconds(
-        "bellwether_replication_seconds",
-        "The recent time until that member acknowledged entries",
-        "member",
-        &times,
-    )?;
-    let lags: Vec<_> = members.map(|it| (&it.node_id[..], it.lag_ms as f64)).collect();
+    let delays = delays.map(|(thread, ms)| ([("thread", thread)], seconds(ms)));
+    let help = "The recent wait of a task for its thread";
+    family(encoder, "bellwether_scheduling_delay_seconds", help, delays)?;
+
+    let members = facts.members.iter().map(|member| ([("member", member.node_id.as_str())], member));
+    let times =
+        members.clone().filter_map(|(labels, member)| Some((labels, seconds(member.replication?.ms))));
+    let help = "The recent time until that member acknowledged entries";
+    family(encoder, "bellwether_replication_seconds", help, times)?;
+
+    let lags = members.map(|(labels, member)| (labels, seconds(member.lag_ms as f64)));
     let help = "On the leader: the age of the oldest entry that the member lacks, up to about 10 s";
-    seconds("bellwether_follower_lag_seconds", help, "member", &lags)
+    family(encoder, "bellwether_follower_lag_seconds", help, lags)
 }

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use bellwether_base::env::process::{self, ProcessUsage};
 use bellwether_base::metrics::as_gauge;
+use bellwether_base::metrics::scrape::{family, gauge, metric};
 use bellwether_base::types::Role;
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::Session;
@@ -46,9 +46,7 @@ impl EtcdFigures {
             ("proposals_committed", "The last committed log entry", status.committed),
             ("proposals_applied", "The last applied log entry", status.applied),
         ] {
-            let name = format!("etcd_server_{name}");
-            let descriptor = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
-            ConstCounter::new(value.unwrap_or(0)).encode(descriptor)?;
+            metric(encoder, &format!("etcd_server_{name}"), help, ConstCounter::new(value.unwrap_or(0)))?;
         }
         Ok(())
     }
@@ -99,29 +97,13 @@ fn series<'a, const N: usize>(
     help: &str,
     all: impl IntoIterator<Item = [(&'static str, &'a str); N]>,
 ) -> fmt::Result {
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for labels in all {
-        as_gauge(1).encode(family.encode_family(&labels)?)?;
-    }
-    Ok(())
-}
-
-fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
-    as_gauge(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+    family(encoder, name, help, all.into_iter().map(|labels| (labels, as_gauge(1))))
 }
 
 fn encode_process(usage: ProcessUsage, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let cpu = "process_cpu_seconds";
-    let cpu = encoder.encode_descriptor(cpu, "Processor time used", None, MetricType::Counter)?;
-    ConstCounter::new(usage.cpu_seconds).encode(cpu)?;
-    let started = "process_start_time_seconds";
+    metric(encoder, "process_cpu_seconds", "Processor time used", ConstCounter::new(usage.cpu_seconds))?;
     let help = "When the process started, since the Unix epoch";
-    ConstGauge::new(usage.started_at).encode(encoder.encode_descriptor(
-        started,
-        help,
-        None,
-        MetricType::Gauge,
-    )?)?;
+    metric(encoder, "process_start_time_seconds", help, ConstGauge::new(usage.started_at))?;
     gauge(encoder, "process_resident_memory_bytes", "Resident memory", usage.resident_memory_bytes)?;
     gauge(encoder, "process_virtual_memory_bytes", "Virtual memory", usage.virtual_memory_bytes)?;
     let most = usage.max_open_files.unwrap_or(u64::MAX);
