@@ -1,6 +1,5 @@
 //! `POST /v1/compact`: forgets history up to a revision.
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,5 +27,5 @@ pub async fn post(session: &Session, parts: &Parts) -> ApiResult {
     let done = session.compact(compacted_revision, options).await;
     done.map_err(|error| reply::refused(error, &params, parts))?;
     let body = CompactReply { success: true, compacted_revision };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }

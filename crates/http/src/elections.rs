@@ -2,7 +2,6 @@
 //! proclaims a value, such as its address.
 
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -109,7 +108,7 @@ pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
         lease: leader.and_then(LeaseId::of_key),
         revision: leader.map_or(found.revision, |leader| leader.mod_revision),
     };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 /// Waits for the next leader after the one with this fencing token. Tokens only grow.

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -69,7 +68,7 @@ pub async fn get(session: &Session, parts: &Parts, long_reads: &LongReadQueue) -
         more: history.more,
         versions: history.versions.iter().map(VersionRow::of).collect(),
     };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 impl<'a> VersionRow<'a> {

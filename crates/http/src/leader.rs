@@ -1,6 +1,5 @@
 //! `POST /v1/leader`: hands the leadership to another node.
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,5 +29,5 @@ pub async fn post(session: &Session, parts: &Parts) -> ApiResult {
     let leader = session.move_leader(to, reply::timeout(session, &params)).await;
     let leader = leader.map_err(|error| reply::refused(error, &params, parts))?;
     let body = Moved { success: true, leader_id: leader.to_string() };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }

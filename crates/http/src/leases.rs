@@ -9,7 +9,6 @@ use std::borrow::Cow;
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -198,7 +197,7 @@ pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
     let LeaseState { left_s: remaining, ttl_s: ttl, keys } = &state;
     let keys = keys.iter().map(|key| value::show_key(key).0).collect();
     let body = StateReply { lease, ttl: *ttl, remaining: *remaining, keys, revision };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 pub async fn list(app: &App, session: &Session, parts: &Parts) -> ApiResult {
@@ -211,7 +210,7 @@ pub async fn list(app: &App, session: &Session, parts: &Parts) -> ApiResult {
         remaining,
     };
     let leases = session.lease_states(ids, timeout).await?.into_iter().map(listed).collect();
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &ListReply { revision, leases })))
+    Ok(reply::ok(session, &ListReply { revision, leases }))
 }
 
 #[cfg(test)]

@@ -231,13 +231,13 @@ pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
 /// refusal must cost next to nothing. Under `/v1`, refusals are `application/problem+json`.
 fn refuse(session: &Session, surface: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
     let is_v1 = surface.is_some_and(|surface| surface.path.starts_with("/v1/"));
-    let mut response = error.into_response(surface.is_some_and(HttpSurface::changes_cluster), is_v1);
+    let response = error.into_response(surface.is_some_and(HttpSurface::changes_cluster), is_v1);
     if response.status() == StatusCode::GATEWAY_TIMEOUT {
         session.metrics().request_timeouts.inc();
     }
     let is_limited = surface.is_some_and(|surface| surface.terms.limit != Limit::None);
     if is_limited && response.status() != StatusCode::TOO_MANY_REQUESTS {
-        reply::placed(session, &mut response);
+        return reply::from_here(session, response);
     }
     response
 }

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -78,7 +77,7 @@ pub async fn get(session: &Session, parts: &Parts) -> ApiResult {
         waiting: found.count.saturating_sub(1),
         revision: found.revision,
     };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 /// The reply to a client that holds a lock, or that leads an election.

@@ -1,6 +1,5 @@
 //! `/v1/members`: lists the members of the cluster and changes them.
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -87,7 +86,7 @@ pub fn get(session: &Session, parts: &Parts) -> ApiResult {
     query::parse(parts.uri.query(), Route::Members.query())?;
     let members = session.status().members;
     let list = List { members: members.iter().map(MemberReply::from).collect() };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &list)))
+    Ok(reply::ok(session, &list))
 }
 
 pub async fn add(session: &Session, parts: &Parts) -> ApiResult {
@@ -125,7 +124,7 @@ async fn change(session: &Session, parts: &Parts, params: &Params<'_>, change: M
         member_id: changed.member.to_string(),
         members: changed.members.iter().map(MemberReply::from).collect(),
     };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 fn url(params: &Params) -> Result<String, ApiError> {

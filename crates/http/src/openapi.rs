@@ -20,7 +20,7 @@ use bellwether_node::Session;
 const PROBLEM: &str = "application/problem+json";
 
 pub fn get(session: &Session) -> ApiResult {
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &document(session.config().lab))))
+    Ok(reply::ok(session, &document(session.config().lab)))
 }
 
 /// The whole description. The laboratory's requests are in it if they are served.

@@ -112,15 +112,15 @@ pub fn place(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Op
     }
 }
 
-/// Sets these headers to the node's current state.
-pub fn placed(session: &Session, response: &mut Response<Body>) {
-    mark(response.headers_mut(), &session.leadership(), session.revision());
-}
-
 /// Adds the headers that say which node answered, and in which state.
 pub fn from_here(session: &Session, mut response: Response<Body>) -> Response<Body> {
-    placed(session, &mut response);
+    mark(response.headers_mut(), &session.leadership(), session.revision());
     response
+}
+
+/// A success in JSON, with the headers of [`from_here`].
+pub fn ok(session: &Session, body: &impl Serialize) -> Response<Body> {
+    from_here(session, json(StatusCode::OK, body))
 }
 
 /// The reply to a write at this revision. This node may apply a forwarded write slightly later than it

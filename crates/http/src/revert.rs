@@ -4,7 +4,6 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -51,7 +50,7 @@ pub async fn get(session: &Session, parts: &Parts, long_reads: &LongReadQueue) -
     let params = query::parse(parts.uri.query(), Route::PreviewRevert.query())?;
     let _entered = long_reads.enter()?;
     let part = session.plan_revert(asked(&params)?, long_reads, reply::timeout(session, &params)).await?;
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &RevertReply::of(&part))))
+    Ok(reply::ok(session, &RevertReply::of(&part)))
 }
 
 pub async fn post(session: &Session, parts: &Parts, long_reads: &LongReadQueue) -> ApiResult {

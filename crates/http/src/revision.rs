@@ -1,7 +1,6 @@
 //! `GET /v1/revision`: the revision that the store had at a time, and the time of a revision.
 
 use chrono::{DateTime, Utc};
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -46,7 +45,7 @@ pub async fn get(session: &Session, parts: &Parts) -> ApiResult {
         At::Time(time) => at_time(&timeline, time.timestamp_millis().try_into().unwrap_or(0))?,
     };
     let body = RevisionReply { revision, time: session.time_of(revision).map(time), earliest_revision };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 fn readable(timeline: &Timeline<'_>, asked: Revision) -> Result<(), ApiError> {

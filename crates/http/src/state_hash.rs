@@ -1,6 +1,5 @@
 //! `GET /v1/state-hash`: one hash over all data of a node.
 
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,5 +20,5 @@ pub async fn get(session: &Session, hashes: &LongReadQueue) -> ApiResult {
     let (applied, hash) = session.state_hash().await?;
     let hash = blake3::Hash::from(hash).to_hex().to_string();
     let body = HashReply { applied: applied.map(|at| at.to_string()), hash };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }

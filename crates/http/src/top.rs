@@ -1,6 +1,5 @@
 //! `GET /v1/top`: the busiest clients and key prefixes of this node.
 
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -61,5 +60,5 @@ pub fn get(session: &Session, parts: &Parts) -> ApiResult {
         prefixes.into_iter().map(|it| TopPrefix { prefix: it.prefix, load: it.load.into() }).collect();
     let body =
         TopReply { seconds: window.as_millis() as f64 / 1000.0, total: total.into(), clients, prefixes };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }

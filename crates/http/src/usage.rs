@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use http::StatusCode;
 use http::request::Parts;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -74,7 +73,7 @@ pub async fn get(session: &Session, parts: &Parts, long_reads: &LongReadQueue) -
     let mut parts: Vec<UsagePart> = found.into_iter().map(part).collect();
     parts.sort_by_key(|part| std::cmp::Reverse(part.bytes));
     let body = UsageReply { revision: read.revision(), keys: all.keys, bytes: all.bytes, parts };
-    Ok(reply::from_here(session, reply::json(StatusCode::OK, &body)))
+    Ok(reply::ok(session, &body))
 }
 
 /// Where the key's part ends: after the next slash behind the prefix. A key without such a slash belongs to
