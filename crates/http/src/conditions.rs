@@ -4,6 +4,7 @@
 use http::{HeaderMap, HeaderName, header};
 
 use super::error::ApiError;
+use super::query::digits;
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Condition;
 
@@ -74,11 +75,6 @@ fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, ApiErro
 
 fn parse(tag: &str) -> Option<Revision> {
     digits(tag.strip_prefix('"')?.strip_suffix('"')?)
-}
-
-fn digits(text: &str) -> Option<Revision> {
-    let plain = text.bytes().all(|byte| byte.is_ascii_digit());
-    if plain { text.parse().ok() } else { None }
 }
 
 fn malformed() -> ApiError {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::error::{ApiError, ApiResult};
 use super::leases::LeaseId;
-use super::locks::{self, GivenUpReply, HeldReply, Name};
+use super::locks::{self, HeldReply, Name};
 use super::reply::{self, OCTETS};
 use super::value::{self, ShownValue};
 use super::{App, MAX_VALUE_BYTES, body, query};
@@ -80,11 +80,7 @@ pub async fn proclaim(app: &App, session: &Session, parts: &Parts, body: impl Re
 }
 
 pub async fn resign(session: &Session, parts: &Parts) -> ApiResult {
-    let params = query::parse(parts.uri.query(), Route::Resign.query())?;
-    let Name { name, queue } = Name::of(parts, Route::Resign, KIND)?;
-    let lease = locks::lease(&params)?;
-    let revision = locks::give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
-    Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
+    locks::give_up(session, parts, Route::Resign, KIND).await
 }
 
 pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {

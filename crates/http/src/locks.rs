@@ -15,7 +15,7 @@ use super::{App, idempotency, reply};
 use crate::routes::Route;
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::Revision;
-use bellwether_node::session::ops::KeyValue;
+use bellwether_node::session::ops::{Deleted, KeyValue};
 use bellwether_node::session::{Contender, Served, Session, WriteOptions};
 
 /// The longest name of a lock or an election in bytes, as for a file.
@@ -37,9 +37,9 @@ pub struct LockReply {
 
 #[derive(Serialize, JsonSchema)]
 pub struct GivenUpReply<'a> {
-    pub success: bool,
-    pub name: &'a str,
-    pub revision: Revision,
+    success: bool,
+    name: &'a str,
+    revision: Revision,
 }
 
 pub async fn acquire(app: &App, session: &Session, parts: &Parts) -> ApiResult {
@@ -58,11 +58,7 @@ pub async fn renew(session: &Session, parts: &Parts) -> ApiResult {
 }
 
 pub async fn release(session: &Session, parts: &Parts) -> ApiResult {
-    let params = query::parse(parts.uri.query(), Route::ReleaseLock.query())?;
-    let Name { name, queue } = Name::of(parts, Route::ReleaseLock, KIND)?;
-    let lease = lease(&params)?;
-    let revision = give_up(session, parts, &queue, lease, reply::timeout(session, &params)).await?;
-    Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
+    give_up(session, parts, Route::ReleaseLock, KIND).await
 }
 
 pub async fn get(session: &Session, parts: &Parts) -> ApiResult {
@@ -166,18 +162,18 @@ pub async fn renew_head(
     }
 }
 
-/// Deletes the place of a lease. Returns the revision, or an error if the lease has no place.
-pub async fn give_up(
-    session: &Session,
-    parts: &Parts,
-    queue: &[u8],
-    lease: LeaseId,
-    timeout: Duration,
-) -> Result<Revision, ApiError> {
-    let (writer, options) = (idempotency::writer(session, &parts.headers)?, WriteOptions::committed(timeout));
-    let deleted = writer.leave_queue(queue, lease.0, options).await?.applied()?.0;
-    match deleted.deleted {
-        0 => Err(ApiError::not_found().with_hint("this lease does not hold it")),
-        _ => Ok(deleted.revision),
+/// Releases a lock or resigns from an election: deletes the place of a lease, or fails if the lease has none.
+pub async fn give_up(session: &Session, parts: &Parts, route: Route, kind: &str) -> ApiResult {
+    let params = query::parse(parts.uri.query(), route.query())?;
+    let Name { name, queue } = Name::of(parts, route, kind)?;
+    let lease = lease(&params)?;
+    let writer = idempotency::writer(session, &parts.headers)?;
+
+    let options = WriteOptions::committed(reply::timeout(session, &params));
+    let (Deleted { deleted, revision, .. }, _) =
+        writer.leave_queue(&queue, lease.0, options).await?.applied()?;
+    if deleted == 0 {
+        return Err(ApiError::not_found().with_hint("this lease does not hold it"));
     }
+    Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
 }

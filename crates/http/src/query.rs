@@ -156,7 +156,7 @@ fn not_an_integer(param: &Param) -> ApiError {
 }
 
 /// Accepts digits only: no sign, no space.
-fn digits(value: &str) -> Option<u64> {
+pub fn digits(value: &str) -> Option<u64> {
     if value.bytes().all(|byte| byte.is_ascii_digit()) { value.parse().ok() } else { None }
 }
 
