@@ -17,10 +17,6 @@ impl Api {
             self.session.change_users(change, self.committed()).await.and_then(Written::applied)?;
         Ok(self.header_in_term(revision, at.term))
     }
-
-    fn header_now(&self) -> Option<ResponseHeader> {
-        self.header(self.session.revision())
-    }
 }
 
 /// Answers a call that changes users. `$change` makes the change from the request. The reply has only a

@@ -162,11 +162,7 @@ pub static CALLS: &[Call] = &[
     ),
     call("grpc.health.v1.Health/Check", &[], open("readiness: whether the member should get requests")),
     call("grpc.health.v1.Health/List", &[], open("the readiness of all services")),
-    call(
-        "grpc.health.v1.Health/Watch",
-        &[],
-        terms(Right::None, Life::Client, Limit::LongCalls, "a stream of the changes of the readiness"),
-    ),
+    call("grpc.health.v1.Health/Watch", &[], long(Right::None, "a stream of the changes of the readiness")),
     call(
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         &[],

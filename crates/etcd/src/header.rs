@@ -2,26 +2,27 @@
 
 use bellwether_base::types::Revision;
 use bellwether_etcd_api::etcdserverpb::ResponseHeader;
-use bellwether_node::Session;
 
 use super::Api;
 
 impl Api {
     /// The header of a reply that shows the store at `revision`.
     pub fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        Some(of(&self.session, revision, self.session.term()))
+        self.header_in_term(revision, self.session.term())
     }
 
-    /// The header of a reply to a write that was committed in `term`.
-    pub fn header_in_term(&self, revision: Revision, term: u64) -> Option<ResponseHeader> {
-        Some(of(&self.session, revision, term))
+    /// The header of a reply that shows the store at this member's current revision.
+    pub fn header_now(&self) -> Option<ResponseHeader> {
+        self.header(self.session.revision())
     }
-}
 
-/// All ids are 0 while the member has no cluster, as in replies of an etcd member that is just starting.
-fn of(session: &Session, revision: Revision, raft_term: u64) -> ResponseHeader {
-    let (cluster_id, member_id) = session.ids().map_or((0, 0), |(cluster, member)| (cluster.0, member.0));
-    ResponseHeader { cluster_id, member_id, revision: revision.cast_signed(), raft_term }
+    /// The header of a reply to a write that was committed in `raft_term`.
+    pub fn header_in_term(&self, revision: Revision, raft_term: u64) -> Option<ResponseHeader> {
+        // All ids are 0 while the member has no cluster, as in replies of an etcd member that is just starting.
+        let (cluster_id, member_id) =
+            self.session.ids().map_or((0, 0), |(cluster, member)| (cluster.0, member.0));
+        Some(ResponseHeader { cluster_id, member_id, revision: revision.cast_signed(), raft_term })
+    }
 }
 
 /// The header of a reply inside a transaction, which has only the revision.

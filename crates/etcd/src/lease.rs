@@ -88,7 +88,7 @@ impl Api {
     /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
     /// lease may conclude that the lease was alive at revision n.
     async fn lease_keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
-        let header = self.header(self.session.revision());
+        let header = self.header_now();
         let ttl = match self.session.renew_lease(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,

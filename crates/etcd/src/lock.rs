@@ -77,7 +77,7 @@ impl Api {
             return Ok(LockResponse { header: self.header_in_term(revision, at.term), key: place.key });
         }
         match self.session.holds(&place, self.timeout()).await? {
-            true => Ok(LockResponse { header: self.header(self.session.revision()), key: place.key }),
+            true => Ok(LockResponse { header: self.header_now(), key: place.key }),
             false => Err(Refused::SessionExpired),
         }
     }

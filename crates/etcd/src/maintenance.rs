@@ -62,13 +62,13 @@ impl Api {
                 let mut alarms = self.session.alarms();
                 alarms.retain(|alarm| asked.is_none_or(|kind| alarm.kind == kind));
                 let alarms = alarms.into_iter().map(alarm_member).collect();
-                return Ok(AlarmResponse { header: self.header(self.session.revision()), alarms });
+                return Ok(AlarmResponse { header: self.header_now(), alarms });
             }
             AlarmAction::Activate => true,
             AlarmAction::Deactivate => false,
         };
         let Some(kind) = asked else {
-            return Ok(AlarmResponse { header: self.header(self.session.revision()), alarms: Vec::new() });
+            return Ok(AlarmResponse { header: self.header_now(), alarms: Vec::new() });
         };
         let alarm = RaisedAlarm { member: MemberId(request.member_id), kind };
         // An alarm that was not raised is not reported as cleared. An alarm of this node itself is, as in etcd, but
@@ -94,14 +94,14 @@ impl Api {
 
     async fn hash(&self, _: HashRequest) -> Result<HashResponse> {
         let (_, hash) = self.session.state_hash().await?;
-        Ok(HashResponse { header: self.header(self.session.revision()), hash: short(hash) })
+        Ok(HashResponse { header: self.header_now(), hash: short(hash) })
     }
 
     async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse> {
         let at = Revision::try_from(request.revision).ok().filter(|revision| *revision > 0);
         let hashed = self.session.hash_of_keys(at).await?;
         Ok(HashKvResponse {
-            header: self.header(self.session.revision()),
+            header: self.header_now(),
             hash: short(hashed.hash),
             compact_revision: hashed.compacted.map_or(-1, Revision::cast_signed),
             hash_revision: hashed.revision.cast_signed(),
