@@ -34,7 +34,7 @@ pub(super) const PREFIX_BYTES: usize = 5;
 /// buffer for the next read.
 const COPIED_BYTES: usize = 4096;
 /// The only flag that this module reads.
-pub(super) const NOT_COMPRESSED: u8 = 0;
+const NOT_COMPRESSED: u8 = 0;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const OK: HeaderValue = HeaderValue::from_static("0");
 
@@ -149,8 +149,7 @@ async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
         Ok(message) => api.handle_call(call, kept.head(), message, work).await,
         Err(error) => Err(Status::internal(error.to_string())),
     };
-    let reply = answer.and_then(|reply| framed(&reply));
-    reply.map_or_else(refused, |reply| succeeded(kept.headers, ReplyBody::message(reply, trailers())))
+    answer.and_then(|reply| whole(kept.headers, &reply)).unwrap_or_else(refused)
 }
 
 /// Answers a range, whose reply may be sent while it is read.
@@ -162,8 +161,7 @@ async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -
         Err(error) => Err(Status::internal(error.to_string())),
     };
     match answer {
-        Ok(RangeReply::Whole(reply)) => framed(&reply)
-            .map_or_else(refused, |reply| succeeded(kept.headers, ReplyBody::message(reply, trailers()))),
+        Ok(RangeReply::Whole(reply)) => whole(kept.headers, &reply).unwrap_or_else(refused),
         Ok(RangeReply::Streamed(reply)) => {
             succeeded(kept.headers, ReplyBody::Transfer(reply.into_body(trailers())))
         }
@@ -171,16 +169,23 @@ async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -
     }
 }
 
-fn framed(reply: &impl Message) -> Result<Bytes, Status> {
+/// A reply that is sent in one piece. `used` is explained at [`succeeded`].
+fn whole(used: HeaderMap, reply: &impl Message) -> Result<Response<ReplyBody>, Status> {
     let length = reply.encoded_len();
     let Ok(prefix) = u32::try_from(length) else {
         return Err(Status::resource_exhausted("the reply is larger than gRPC's four gigabytes"));
     };
-    let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
-    frame.put_u8(NOT_COMPRESSED);
-    frame.put_u32(prefix);
+    let mut frame = begin_frame(prefix, length);
     reply.encode(&mut frame).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(frame.freeze())
+    Ok(succeeded(used, ReplyBody::message(frame.freeze(), trailers())))
+}
+
+/// A buffer with the prefix of a message of `length` bytes, and with `room` for the bytes that follow in it.
+pub(super) fn begin_frame(length: u32, room: usize) -> BytesMut {
+    let mut frame = BytesMut::with_capacity(PREFIX_BYTES + room);
+    frame.put_u8(NOT_COMPRESSED);
+    frame.put_u32(length);
+    frame
 }
 
 fn refused(status: Status) -> Response<ReplyBody> {

@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::body::Body;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::Stream;
 use http::HeaderMap;
 use http_body_util::StreamBody;
@@ -28,7 +28,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::direct::{NOT_COMPRESSED, PREFIX_BYTES};
+use super::direct::begin_frame;
 use super::{Api, Refused, Result, check, convert};
 use bellwether_api::limits::REQUEST_LIFE;
 use bellwether_api::long_reads::LongReadQueue;
@@ -228,9 +228,7 @@ impl StreamedRange {
         let last = RangeResponse { count, more, ..RangeResponse::default() };
         bytes += last.encoded_len();
         let length = u32::try_from(bytes).map_err(|_| Refused::ReplyTooLarge)?;
-        let mut begins = BytesMut::with_capacity(PREFIX_BYTES + first.encoded_len());
-        begins.put_u8(NOT_COMPRESSED);
-        begins.put_u32(length);
+        let mut begins = begin_frame(length, first.encoded_len());
         first.encode(&mut begins).map_err(|_| Refused::ReplyTooLarge)?;
         Ok(Self { first: begins.freeze(), rest, last, long_reads, permit })
     }

@@ -17,7 +17,7 @@ use tower::ServiceExt;
 use super::json::Method;
 use super::{Gateway, reply};
 use crate::GRPC_TIMEOUT;
-use crate::direct::{NOT_COMPRESSED, PREFIX_BYTES};
+use crate::direct::{PREFIX_BYTES, begin_frame};
 use bellwether_base::env::net::Remote;
 
 /// The prefix of headers that become metadata of the call.
@@ -195,10 +195,8 @@ fn grpc_request(method: &Method, body: Body) -> Request<Body> {
 }
 
 fn frame(message: &[u8]) -> Frame<Bytes> {
-    let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
-    framed.put_u8(NOT_COMPRESSED);
     // The length fits into 32 bits, because the body with the message has a limit.
-    framed.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+    let mut framed = begin_frame(u32::try_from(message.len()).unwrap_or(u32::MAX), message.len());
     framed.put_slice(message);
     Frame::data(framed.freeze())
 }
