@@ -7,6 +7,8 @@ use std::io;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::error::invalid;
+
 /// The module tree that the generated code expects: one module for each part of a package's name.
 mod bellwether {
     pub mod log {
@@ -41,12 +43,9 @@ impl log::CommandBatch {
         let batch = Self::decode(encoded).map_err(io::Error::other)?;
         if batch.format > newest {
             let found = batch.format;
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "a log entry has format {found}, and this version reads up to {newest}: upgrade this node"
-                ),
-            ));
+            return Err(invalid(format!(
+                "a log entry has format {found}, and this version reads up to {newest}: upgrade this node"
+            )));
         }
         Ok(batch)
     }

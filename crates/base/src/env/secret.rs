@@ -74,8 +74,8 @@ impl Secret {
         let own = random::bytes();
         stream.write_all(&own).await?;
         stream.flush().await?;
-        let mut answer = [0; 2 * BYTES];
-        let heard = stream.read_exact(&mut answer).await;
+        let mut answer = [[0; BYTES]; 2];
+        let heard = stream.read_exact(answer.as_flattened_mut()).await;
         heard.map_err(|error| match error.kind() {
             // TLS says that the other node does not accept the certificate of this one.
             io::ErrorKind::InvalidData => error,
@@ -83,7 +83,7 @@ impl Secret {
                 "the other node does not know the cluster secret: CLUSTER_SECRET_FILE must be the same on every node",
             ),
         })?;
-        let (theirs, proof) = halves(&answer);
+        let [theirs, proof] = answer;
         if self.proof(Side::Accepts, &own, &theirs, binding) != blake3::Hash::from_bytes(proof) {
             return Err(not_a_member(
                 "the other node has a different cluster secret: CLUSTER_SECRET_FILE must be the same on every node",
@@ -109,13 +109,6 @@ impl Secret {
         }
         Ok(())
     }
-}
-
-fn halves(bytes: &[u8; 2 * BYTES]) -> ([u8; BYTES], [u8; BYTES]) {
-    let (mut first, mut second) = ([0; BYTES], [0; BYTES]);
-    first.copy_from_slice(&bytes[..BYTES]);
-    second.copy_from_slice(&bytes[BYTES..]);
-    (first, second)
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName
 use rustls::server::ParsedCertificate;
 use x509_parser::prelude::{CertificateRevocationList, FromDer, GeneralName, X509Certificate};
 
+use crate::error::invalid;
+
 /// A certificate that was valid when its connection began.
 pub struct Certificate {
     pub common_name: Option<Arc<str>>,
@@ -23,9 +25,8 @@ pub struct Certificate {
 
 impl Certificate {
     pub fn new(chain: &[CertificateDer<'_>], is_member: bool) -> io::Result<Self> {
-        let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
         let own = chain.first().ok_or_else(|| invalid("no certificate was shown"))?;
-        let parsed = parse(own).map_err(|why| invalid(&why))?;
+        let parsed = parse(own).map_err(invalid)?;
         let common_name = parsed.subject().iter_common_name().find_map(|name| name.as_str().ok());
         let hosts = parsed.subject_alternative_name().ok().flatten();
         let hosts = hosts.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
