@@ -6,7 +6,6 @@ use serde::Deserialize;
 use bellwether_client::encode_key;
 
 use super::endpoints::{self, Call, Endpoints};
-use super::status::columns;
 use super::{Failure, output};
 
 #[derive(Debug, clap::Args)]
@@ -46,12 +45,11 @@ impl Du {
         let line = |name: &str, keys: u64, bytes: u64| {
             [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
         };
-        let mut lines = vec![["BYTES", "KEYS", "PREFIX"].map(str::to_owned)];
-        lines.extend(usage.parts.iter().map(|part| {
+        let parts = usage.parts.iter().map(|part| {
             let name = if part.prefix == self.prefix { "(other keys)" } else { &part.prefix };
             line(name, part.keys, part.bytes)
-        }));
-        lines.push(line("total", usage.keys, usage.bytes));
-        output::print(columns(&lines))
+        });
+        let total = line("total", usage.keys, usage.bytes);
+        output::print(output::table(["BYTES", "KEYS", "PREFIX"], parts.chain([total])))
     }
 }

@@ -87,8 +87,7 @@ fn shown(key: &str, entry: &Entry, format: Format) -> Vec<u8> {
     match format {
         Format::Table => format!("{}\n", entry.value.to_json().0).into_bytes(),
         Format::Json => format!("{}\n", as_json(key, entry)).into_bytes(),
-        // JSON has line ends only between its parts, where a space means the same.
-        Format::Jsonl => format!("{}\n", as_json(key, entry).replace(['\n', '\r'], " ")).into_bytes(),
+        Format::Jsonl => format!("{}\n", output::one_line(&as_json(key, entry))).into_bytes(),
         Format::Raw => plain(&entry.value),
     }
 }

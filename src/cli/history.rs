@@ -8,7 +8,6 @@ use serde_json::value::RawValue;
 
 use super::endpoints::{self, Call, Endpoints};
 use super::output::{self, Format, FormatArgs, List};
-use super::status::columns;
 use super::{Failure, complete};
 
 const EXAMPLES: &str = "\
@@ -77,8 +76,7 @@ fn as_json(version: &KeyVersion) -> String {
     match &version.value {
         None => format!("{{\"revision\":{revision}{time},\"deleted\":true}}"),
         Some(value) => {
-            // JSON has line ends only between its parts, where a space means the same.
-            let value = value.to_fields().replace(['\n', '\r'], " ");
+            let value = output::one_line(&value.to_fields());
             format!(
                 "{{\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}}}"
             )
@@ -96,17 +94,14 @@ fn table(versions: &[KeyVersion], limit: usize) -> String {
         let time = version.time.map_or_else(|| "-".to_owned(), clock);
         [version.revision.to_string(), time, change(version, versions.get(index + 1))]
     };
-    let head = ["REVISION", "TIME", "CHANGE"].map(str::to_owned);
-    let lines: Vec<_> =
-        std::iter::once(head).chain(versions.iter().enumerate().take(limit).map(line)).collect();
-    columns(&lines)
+    output::table(["REVISION", "TIME", "CHANGE"], versions.iter().enumerate().take(limit).map(line))
 }
 
 /// The changed fields of an object, or else the new value.
 fn change(version: &KeyVersion, before: Option<&KeyVersion>) -> String {
     let Some(value) = &version.value else { return "deleted".to_owned() };
     let fields = before.and_then(|before| changed_fields(before.value.as_ref()?, value));
-    fields.unwrap_or_else(|| output::excerpt(&output::value_cell(value)).into_owned())
+    fields.unwrap_or_else(|| output::value_excerpt(value))
 }
 
 /// Returns `None` if one of the values is no object, or if all fields are the same.
@@ -114,9 +109,7 @@ fn changed_fields(old: &Value, new: &Value) -> Option<String> {
     let fields = |value: &Value| value.parse::<BTreeMap<String, Box<RawValue>>>().ok();
     let (old, new) = (fields(old)?, fields(new)?);
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let short = |value: &RawValue| {
-        output::excerpt(&output::value_cell(&Value::Json(value.get().to_owned()))).into_owned()
-    };
+    let short = |value: &RawValue| output::value_excerpt(&Value::Json(value.get().to_owned()));
     let changes = names.into_iter().filter_map(|name| {
         let shown = output::cell(name);
         match (old.get(name), new.get(name)) {

@@ -10,7 +10,6 @@ use serde_json::json;
 use super::command::{self, Job, Signals};
 use super::endpoints::{self, Call, Endpoints};
 use super::output::{self, Format, FormatArgs};
-use super::status::columns;
 use super::{Exit, Failure, lock};
 
 const EXAMPLES: &str = "\
@@ -131,9 +130,7 @@ fn list(leases: &[LeaseStatus], format: Format) -> Result<(), Failure> {
                 let seconds = |time: Duration| format!("{}s", time.as_secs());
                 [lease.id.to_string(), seconds(lease.ttl), seconds(lease.remaining)]
             };
-            let head = ["LEASE", "TTL", "REMAINING"].map(str::to_owned);
-            let lines: Vec<_> = std::iter::once(head).chain(leases.iter().map(row)).collect();
-            output::print(columns(&lines))
+            output::print(output::table(["LEASE", "TTL", "REMAINING"], leases.iter().map(row)))
         }
     }
 }

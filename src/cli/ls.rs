@@ -122,8 +122,8 @@ impl Item {
                 output::cell(&entry.key.to_string()).as_bytes().to_vec()
             }
             (Format::Table, Item::Key(entry)) => {
-                let (key, value) = (entry.key.to_string(), output::value_cell(&entry.value));
-                format!("{}  {}", output::cell(&key), output::excerpt(&value)).into_bytes()
+                let (key, value) = (entry.key.to_string(), output::value_excerpt(&entry.value));
+                format!("{}  {value}", output::cell(&key)).into_bytes()
             }
             (Format::Json | Format::Jsonl, Item::Key(entry)) if keys_only => {
                 without_value(entry).into_bytes()

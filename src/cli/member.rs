@@ -7,7 +7,6 @@ use serde::Deserialize;
 use bellwether_client::{Client, encode_key, parse_endpoint};
 
 use super::endpoints::{self, Call, Endpoints};
-use super::status::columns;
 use super::{Failure, complete, output};
 
 #[derive(Debug, clap::Args)]
@@ -147,7 +146,7 @@ fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {
 
 fn list(client: &Client) -> Result<(), Failure> {
     let answer = ask(client, Method::GET, "/v1/members")?;
-    let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"].map(str::to_owned);
+    let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"];
     let line = |member: &Known| {
         let votes = match (member.voter, member.started) {
             (true, _) => "yes",
@@ -158,6 +157,5 @@ fn list(client: &Client) -> Result<(), Failure> {
         [&member.node_id, &member.member_id, votes, &version, &member.url]
             .map(|text| output::cell(text).into_owned())
     };
-    let lines: Vec<_> = std::iter::once(head).chain(answer.members.iter().map(line)).collect();
-    output::print(columns(&lines))
+    output::print(output::table(head, answer.members.iter().map(line)))
 }

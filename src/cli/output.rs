@@ -102,6 +102,24 @@ fn more(printed: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
+/// A table with aligned columns. The last line has a line end, too.
+pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let lines: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let widest =
+        |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
+    let widths: [usize; N] = std::array::from_fn(widest);
+
+    let mut text = String::new();
+    for line in &lines {
+        for (cell, width) in line.iter().zip(widths) {
+            text.push_str(&format!("{cell:<width$}  "));
+        }
+        text.truncate(text.trim_end().len());
+        text.push('\n');
+    }
+    text
+}
+
 /// A text of a user for a cell of a table: all its control characters are escaped.
 pub fn cell(text: &str) -> Cow<'_, str> {
     escaped(text, &[])
@@ -114,8 +132,17 @@ fn message(text: &str) -> Cow<'_, str> {
 
 /// A value for a cell of a table, in one line.
 pub fn value_cell(value: &Value) -> String {
-    // JSON has line ends only between its parts, where a space means the same.
-    cell(&value.to_json().0.replace(['\n', '\r'], " ")).into_owned()
+    cell(&one_line(&value.to_json().0)).into_owned()
+}
+
+/// The beginning of a value, for a cell of a table.
+pub fn value_excerpt(value: &Value) -> String {
+    excerpt(&value_cell(value)).into_owned()
+}
+
+/// JSON in one line. It has line ends only between its parts, where a space means the same.
+pub fn one_line(json: &str) -> String {
+    json.replace(['\n', '\r'], " ")
 }
 
 /// A key with its value, for a line of a table.

@@ -226,27 +226,10 @@ const HEAD: [&str; COLUMNS] = [
     "ENDPOINT", "READY",
 ];
 
-/// Aligns the cells of each column.
-pub fn columns<const N: usize>(lines: &[[String; N]]) -> String {
-    let mut text = String::new();
-    for line in lines {
-        for (column, cell) in line.iter().enumerate() {
-            let width = lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
-            text.push_str(&format!("{cell:<width$}  "));
-        }
-        text.truncate(text.trim_end().len());
-        text.push('\n');
-    }
-    text
-}
-
 /// The table of nodes, then the errors of endpoints that did not answer. Refused connections are left out,
 /// because the default list has more ports than most clusters use.
 fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[(String, String)]) -> String {
-    let head = std::iter::once(HEAD.map(str::to_owned));
-    let lines: Vec<[String; COLUMNS]> =
-        head.chain(rows.iter().map(Row::cells)).chain(silent.iter().map(silent_cells)).collect();
-    let mut text = columns(&lines);
+    let mut text = output::table(HEAD, rows.iter().map(Row::cells).chain(silent.iter().map(silent_cells)));
     for (_, why) in unreachable.iter().filter(|(_, why)| !why.contains("refused")) {
         text.push_str(&format!("{why}\n"));
     }

@@ -11,7 +11,7 @@ use bellwether_client::{Client, Error};
 
 use super::endpoints::{self, Call, Endpoints};
 use super::output::{Format, FormatArgs};
-use super::status::{columns, not_asked};
+use super::status::not_asked;
 use super::{Failure, output};
 
 /// Both tables then fit on one screen.
@@ -173,11 +173,10 @@ fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> 
 
 impl Report {
     fn tables(&self) -> String {
-        let head = |name: &str| vec![["READS/S", "WRITES/S", "MEAN MS", name].map(str::to_owned)];
-        let (mut clients, mut prefixes) = (head("CLIENT"), head("PREFIX"));
-        clients.extend(self.clients.iter().chain([&self.total]).map(Row::cells));
-        prefixes.extend(self.prefixes.iter().map(Row::cells));
-        format!("{}\n{}", columns(&clients), columns(&prefixes))
+        let head = |name| ["READS/S", "WRITES/S", "MEAN MS", name];
+        let clients = output::table(head("CLIENT"), self.clients.iter().chain([&self.total]).map(Row::cells));
+        let prefixes = output::table(head("PREFIX"), self.prefixes.iter().map(Row::cells));
+        format!("{clients}\n{prefixes}")
     }
 }
 

@@ -11,8 +11,9 @@ use anstyle::AnsiColor;
 use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
 use indicatif::ProgressBar;
 
+use crate::cli::Failure;
 use crate::cli::formats::Entry;
-use crate::cli::{Failure, output};
+use crate::cli::output::{self, value_excerpt};
 
 /// How often a batch is tried again after an error that may pass. Each attempt waits for a new leader by itself.
 const RETRIES: u32 = 3;
@@ -53,18 +54,16 @@ impl Change {
         let (added, changed, removed) = (added.on_default(), changed.on_default(), removed.on_default());
         let key = output::cell(&self.key);
         match (&self.before, &self.after) {
-            (None, Some(value)) => output::row(format_args!("{added}+ {key}{added:#}  {}", shown(value))),
+            (None, Some(value)) => {
+                output::row(format_args!("{added}+ {key}{added:#}  {}", value_excerpt(value)))
+            }
             (Some(before), Some(value)) => {
-                let (before, value) = (shown(&before.value), shown(value));
+                let (before, value) = (value_excerpt(&before.value), value_excerpt(value));
                 output::row(format_args!("{changed}~ {key}{changed:#}  {before} -> {value}"))
             }
             (_, None) => output::row(format_args!("{removed}- {key}{removed:#}")),
         }
     }
-}
-
-fn shown(value: &Value) -> String {
-    output::excerpt(&output::value_cell(value)).into_owned()
 }
 
 /// The numbers of keys by what happened to them.
@@ -221,8 +220,8 @@ mod tests {
 
     #[test]
     fn a_value_is_shown_in_one_short_line() {
-        assert_eq!(shown(&Value::Json("{\n\"a\": 1}".to_owned())), "{ \"a\": 1}");
-        let long = shown(&Value::string(&"é".repeat(100)));
+        assert_eq!(value_excerpt(&Value::Json("{\n\"a\": 1}".to_owned())), "{ \"a\": 1}");
+        let long = value_excerpt(&Value::string(&"é".repeat(100)));
         assert!(long.chars().count() == output::EXCERPT_CHARS + 1 && long.ends_with('…'), "{long}");
     }
 

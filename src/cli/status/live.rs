@@ -13,7 +13,7 @@ use http::Method;
 use rustix::termios::tcgetwinsize;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::{Row, collect, columns, or_dash, silent};
+use super::{Row, collect, or_dash, silent};
 use crate::cli::command::Signals;
 use crate::cli::{Failure, output};
 
@@ -51,7 +51,7 @@ type Line = (Style, String);
 
 async fn look(client: &Client, before: &mut BTreeMap<String, Counters>) -> Vec<Line> {
     let (rows, unreachable) = collect(client).await;
-    let (mut styles, mut cells) = (vec![Style::new().bold()], vec![HEAD.map(str::to_owned)]);
+    let (mut styles, mut cells) = (vec![Style::new().bold()], Vec::new());
     for row in &rows {
         let now = Counters::of(client, &row.endpoint).await;
         let rates = now.zip(before.get(&row.endpoint)).and_then(|(now, before)| now.since(before));
@@ -66,7 +66,8 @@ async fn look(client: &Client, before: &mut BTreeMap<String, Counters>) -> Vec<L
         styles.push(AnsiColor::Red.on_default());
         cells.push(line);
     }
-    let mut lines: Vec<Line> = styles.into_iter().zip(columns(&cells).lines().map(str::to_owned)).collect();
+    let table = output::table(HEAD, cells);
+    let mut lines: Vec<Line> = styles.into_iter().zip(table.lines().map(str::to_owned)).collect();
     if rows.is_empty() {
         lines.extend(unreachable.into_iter().map(|(_, why)| (AnsiColor::Red.on_default(), why)));
     }

@@ -5,13 +5,13 @@
 
 use std::cmp::Ordering;
 
-use bellwether_client::{Client, KeyValue, LeaseId, OpReply, TxnReply, Value};
+use bellwether_client::{Client, KeyValue, LeaseId, OpReply, TxnReply};
 use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::cli::get::aside;
-use crate::cli::output;
+use crate::cli::output::value_excerpt;
 
 /// A condition, as `POST /v1/txn` takes it.
 #[derive(Deserialize)]
@@ -53,7 +53,6 @@ impl Condition {
         };
         // The fields of a value are those of a key in a list.
         let value = KeyValue::from_json(json).ok().map(|wanted| wanted.value);
-        let shown = |value: &Value| output::excerpt(&output::value_cell(value)).into_owned();
 
         let (order, has, wanted) = match (self, value) {
             (Self { exists: Some(exists), .. }, _) if *exists == found.is_some() => return None,
@@ -68,8 +67,8 @@ impl Condition {
                 let Some(KeyValue { value, .. }) = found else { return Some(MISSING.to_owned()) };
                 (
                     value.as_bytes().cmp(wanted.as_bytes()),
-                    format!("has the value {}", shown(value)),
-                    shown(&wanted),
+                    format!("has the value {}", value_excerpt(value)),
+                    value_excerpt(&wanted),
                 )
             }
             (Self { lease: wanted, .. }, None) => {
