@@ -46,9 +46,8 @@ impl Del {
             return self.delete_range(&client, &self.range()?);
         }
         let options = self.write.options();
-        let delete = async { Ok(client.delete(&self.key, &options).await?) };
-        let written =
-            endpoints::run(Call::Write, delete)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let written = endpoints::request(Call::Write, client.delete(&self.key, &options))?;
+        let written = written.ok_or_else(|| Failure::key_not_found(&self.key))?;
         print_written(&written, &self.key, self.write.json)
     }
 

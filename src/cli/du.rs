@@ -39,9 +39,8 @@ impl Du {
             "" => "/v1/usage".to_owned(),
             prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
         };
-        let asking = async { Ok(client.request(Method::GET, &path, String::new()).await?) };
-        let usage: Usage =
-            serde_json::from_slice(&endpoints::run(Call::Read, asking)?).map_err(Failure::error)?;
+        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
+        let usage: Usage = serde_json::from_slice(&body).map_err(Failure::error)?;
         let line = |name: &str, keys: u64, bytes: u64| {
             [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
         };

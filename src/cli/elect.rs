@@ -47,7 +47,7 @@ impl Elect {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.command.is_empty() {
-            let leader = endpoints::run(Call::Read, async { Ok(client.leader(&self.name).await?) })?;
+            let leader = endpoints::request(Call::Read, client.leader(&self.name))?;
             let leader = leader
                 .ok_or_else(|| Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)))?;
             return show(&self.name, &leader, self.format.format());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bellwether_client::{
-    Ack as ClientAck, Client, Condition, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
+    Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
 };
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -259,6 +259,11 @@ pub fn runtime() -> Result<Runtime, Failure> {
 /// first.
 pub fn run<T>(call: Call, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     run_to_the_end(until_signal(call, work))
+}
+
+/// As [`run`], for a single request of the client.
+pub fn request<T>(call: Call, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+    run(call, async { Ok(request.await?) })
 }
 
 /// Runs one step of a command to its end, or to a signal.

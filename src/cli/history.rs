@@ -44,8 +44,8 @@ impl History {
     pub fn run(self) -> Result<(), Failure> {
         let (client, limit) = (self.endpoints.client()?, usize::from(self.limit));
         // One version more than the table has, to show what the last line changed.
-        let read = async { Ok(client.history(&self.key, limit + 1, self.before).await?) };
-        let found = endpoints::run(Call::Read, read)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let read = client.history(&self.key, limit + 1, self.before);
+        let found = endpoints::request(Call::Read, read)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
         let shown = &found.versions[..limit.min(found.versions.len())];
         let format = self.format.format();
         if format != Format::Table {

@@ -34,8 +34,7 @@ pub struct Incr {
 impl Incr {
     pub fn run(self) -> Result<(), Failure> {
         let (client, options) = (self.endpoints.client()?, self.write.options());
-        let add = async { Ok(client.increment(&self.key, self.by, &options).await?) };
-        let count = endpoints::run(Call::Write, add)?;
+        let count = endpoints::request(Call::Write, client.increment(&self.key, self.by, &options))?;
         match self.write.json {
             true => output::done(json!({"key": self.key, "value": count.value, "revision": count.revision})),
             false => output::done(count.value),

@@ -75,34 +75,29 @@ impl Lease {
         let missing = |lease| Failure::new(Exit::NotFound, format!("lease not found: {lease}"));
         match self.action {
             Action::Grant { ttl } => {
-                let lease = endpoints::run(Call::Write, async { Ok(client.grant_lease(ttl).await?) })?;
+                let lease = endpoints::request(Call::Write, client.grant_lease(ttl))?;
                 output::done(lease.id)
             }
             Action::Renew { lease } => {
-                let renewed = endpoints::run(Call::Write, async { Ok(client.renew_lease(lease).await?) })?;
+                let renewed = endpoints::request(Call::Write, client.renew_lease(lease))?;
                 let ttl = renewed.ok_or_else(|| missing(lease))?.ttl;
                 output::done(format_args!("ok, ends in {}s", ttl.as_secs()))
             }
-            Action::Revoke { lease } => {
-                match endpoints::run(Call::Write, async { Ok(client.revoke_lease(lease).await?) })? {
-                    true => output::done("ok"),
-                    false => Err(missing(lease)),
-                }
-            }
+            Action::Revoke { lease } => match endpoints::request(Call::Write, client.revoke_lease(lease))? {
+                true => output::done("ok"),
+                false => Err(missing(lease)),
+            },
             Action::List { format } => {
-                let leases = endpoints::run(Call::Read, async { Ok(client.leases().await?) })?;
+                let leases = endpoints::request(Call::Read, client.leases())?;
                 list(&leases, format.format())
             }
             Action::Show { lease, format } => {
-                let found = endpoints::run(Call::Read, async { Ok(client.lease(lease).await?) })?;
+                let found = endpoints::request(Call::Read, client.lease(lease))?;
                 show(&found.ok_or_else(|| missing(lease))?, format.format())
             }
             Action::Run { ttl, command } => endpoints::run_to_the_end(async {
                 let mut signals = Signals::listen()?;
-                let lease = tokio::select! {
-                    lease = client.keep_lease(ttl) => lease?,
-                    end = signals.until_end() => return Err(end),
-                };
+                let lease = signals.or_end(client.keep_lease(ttl)).await??;
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
                 let job = Job { command: &command, env, input: None };
                 let end = command::run(job, &mut signals, lease.lost(), lease.ttl() / 5).await;

@@ -64,8 +64,8 @@ impl Lock {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.command.is_empty() {
-            let status = async { Ok(client.lock_status(&self.name).await?) };
-            return show(&self.name, &endpoints::run(Call::Read, status)?, self.format.format());
+            let status = endpoints::request(Call::Read, client.lock_status(&self.name))?;
+            return show(&self.name, &status, self.format.format());
         }
         let options = self.hold.options();
         endpoints::run_to_the_end(hold(&client, client.lock(&self.name, &options), &self.command))
@@ -102,10 +102,7 @@ pub async fn hold(
     command: &[OsString],
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    let held = tokio::select! {
-        held = acquire => held.map_err(not_acquired),
-        end = signals.until_end() => Err(end),
-    };
+    let held = signals.or_end(acquire).await.and_then(|held| held.map_err(not_acquired));
     if held.is_err() {
         // This process may still have a place in the queue.
         client.settle().await;

@@ -139,8 +139,7 @@ impl Member {
 }
 
 fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {
-    let answer =
-        endpoints::run(Call::Write, async { Ok(client.request(method, path, String::new()).await?) })?;
+    let answer = endpoints::request(Call::Write, client.request(method, path, String::new()))?;
     serde_json::from_slice(&answer).map_err(Failure::error)
 }
 

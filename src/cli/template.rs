@@ -82,10 +82,7 @@ impl Template {
     ) -> Result<(), Failure> {
         let (mut last, mut problem) = (None, String::new());
         loop {
-            let (text, keys) = tokio::select! {
-                rendered = renderer.render(client) => rendered,
-                end = signals.until_end() => return Err(end),
-            };
+            let (text, keys) = signals.or_end(renderer.render(client)).await?;
             let is_answered = !matches!(text, Err(Unrendered::Cluster(_)));
             match text {
                 Ok(text) => {

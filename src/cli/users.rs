@@ -148,7 +148,7 @@ impl Keys {
 fn call(endpoints: &Endpoints, path: &str, body: &Value) -> Result<Value, Failure> {
     let client = endpoints.client()?;
     let (path, body) = (format!("/v3/auth/{path}"), body.to_string());
-    let answer = endpoints::run(Call::Write, async { Ok(client.call(&path, body).await?) })?;
+    let answer = endpoints::request(Call::Write, client.call(&path, body))?;
     serde_json::from_slice(&answer)
         .map_err(|error| Failure::error(format!("the reply is not valid JSON: {error}")))
 }

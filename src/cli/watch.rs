@@ -86,7 +86,7 @@ impl Watch {
         if self.initial && self.from.is_none() {
             let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
             let mut pages = client.pages(&range, &options);
-            while let Some(page) = or_end(signals, pages.next()).await?? {
+            while let Some(page) = signals.or_end(pages.next()).await?? {
                 (after, *resume) = (Some(page.revision), Some(Resume::Initial));
                 for entry in page.entries {
                     self.tell(&Change::Put(entry), signals).await?;
@@ -94,12 +94,12 @@ impl Watch {
             }
         }
 
-        let mut watch = or_end(signals, client.watch(&range, after)).await?.map_err(failed)?;
+        let mut watch = signals.or_end(client.watch(&range, after)).await?.map_err(failed)?;
         self.greet(client, is_prefix).await;
         loop {
             // One revision may have several changes, so the place moves only after the last of them.
             *resume = Some(Resume::From(watch.revision() + 1));
-            match or_end(signals, watch.next()).await? {
+            match signals.or_end(watch.next()).await? {
                 Ok(changes) => {
                     *resume = Some(Resume::From(changes.revision));
                     for change in &changes.changes {
@@ -166,17 +166,6 @@ impl Resume {
             }
             Resume::From(revision) => format!("to continue, watch with --from {revision}"),
         }
-    }
-}
-
-/// Waits for a call, or for a signal that ends this process.
-async fn or_end<T>(
-    signals: &mut Signals,
-    call: impl Future<Output = Result<T, Error>>,
-) -> Result<Result<T, Error>, Failure> {
-    tokio::select! {
-        done = call => Ok(done),
-        end = signals.until_end() => Err(end),
     }
 }
 

@@ -107,6 +107,14 @@ impl Signals {
         Failure::passed(exit_code(self.asked_to_end().await.as_raw()))
     }
 
+    /// Waits for `work`, or fails when this process is asked to end.
+    pub async fn or_end<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        tokio::select! {
+            done = work => Ok(done),
+            end = self.until_end() => Err(end),
+        }
+    }
+
     /// The failure of a process that was asked to end, if it was.
     pub fn end(&self) -> Option<Failure> {
         Some(Failure::passed(exit_code(self.end?.as_raw())))

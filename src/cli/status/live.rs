@@ -39,10 +39,7 @@ pub async fn watch(client: &Client) -> Result<(), Failure> {
             ticks.tick().await;
             look(client, &mut before).await
         };
-        tokio::select! {
-            lines = look => screen.show(&lines)?,
-            end = signals.until_end() => return Err(end),
-        }
+        screen.show(&signals.or_end(look).await?)?;
     }
 }
 

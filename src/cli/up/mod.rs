@@ -55,9 +55,6 @@ pub struct Up {
 impl Up {
     pub fn run(self) -> Result<(), Failure> {
         let plan = plan::Plan::make(&self)?;
-        let runtime = endpoints::runtime()?;
-        let outcome = runtime.block_on(supervise::run(plan));
-        runtime.shutdown_background();
-        outcome
+        endpoints::run_to_the_end(supervise::run(plan))
     }
 }
