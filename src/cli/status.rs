@@ -75,15 +75,19 @@ impl Status {
 /// The answer of each endpoint.
 type Answers = Vec<(String, Result<NodeStatus, Error>)>;
 
-/// Returns all nodes that answer, and the errors of the other endpoints. Also asks members that an answer
-/// names.
-async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
-    let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
+/// Asks the endpoints for their status, and then the other members that they name.
+pub async fn of_all_members(client: &Client) -> Answers {
     let mut answers = client.status().await;
     if let Ok(others) = client.of(not_asked(&answers)) {
         answers.extend(others.status().await);
     }
-    for (endpoint, answer) in answers {
+    answers
+}
+
+/// Returns all nodes that answer, and the errors of the other endpoints.
+async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
+    let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
+    for (endpoint, answer) in of_all_members(client).await {
         match answer {
             Ok(status) => {
                 let ready = client.readiness_of(&endpoint).await;
@@ -99,7 +103,7 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
 }
 
 /// The addresses of members that the answers name, but that did not answer themselves.
-pub fn not_asked(answers: &Answers) -> BTreeSet<String> {
+fn not_asked(answers: &Answers) -> BTreeSet<String> {
     let heard = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let named = heard().flat_map(|status| &status.members);
     let answered = |member: &&MemberStatus| {

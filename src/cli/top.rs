@@ -11,8 +11,7 @@ use bellwether_client::{Client, Error};
 
 use super::endpoints::{self, Call, Endpoints};
 use super::output::{Format, FormatArgs};
-use super::status::not_asked;
-use super::{Failure, output};
+use super::{Failure, output, status};
 
 /// Both tables then fit on one screen.
 const ROWS: usize = 10;
@@ -91,10 +90,7 @@ impl Top {
 
 /// Asks every member once, even if several endpoints lead to it. Fails only if none of them answers.
 async fn collect(client: &Client) -> Result<Report, Failure> {
-    let mut statuses = client.status().await;
-    if let Ok(others) = client.of(not_asked(&statuses)) {
-        statuses.extend(others.status().await);
-    }
+    let statuses = status::of_all_members(client).await;
     let mut members = BTreeMap::new();
     for (endpoint, status) in &statuses {
         let Ok(status) = status else { continue };
