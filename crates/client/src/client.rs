@@ -140,8 +140,7 @@ impl Client {
 
     /// Sends a request with any method. Tries another node only if a node accepts no connection.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
-        let headers = vec![("content-type", "application/json".to_owned())];
-        let ask = Ask { method, target: path.to_owned(), headers, body: body.into() };
+        let ask = Ask::json(method, path, body);
         let mut unreachable = Vec::new();
         for endpoint in &self.inner.endpoints {
             match self.inner.transport.send(endpoint, &ask, CALL_TIMEOUT).await {
@@ -162,8 +161,7 @@ impl Client {
         path: &str,
         body: String,
     ) -> Result<(u16, String), Error> {
-        let headers = vec![("content-type", "application/json".to_owned())];
-        let ask = Ask { method, target: path.to_owned(), headers, body: body.into() };
+        let ask = Ask::json(method, path, body);
         let response = self.inner.transport.send(endpoint, &ask, CALL_TIMEOUT).await;
         let response = response.map_err(|error| Error::Unreachable { why: error.why(endpoint) })?;
         Ok((response.status().as_u16(), String::from_utf8_lossy(response.body()).trim().to_owned()))

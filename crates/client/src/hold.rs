@@ -280,7 +280,7 @@ impl Client {
         let target = Queue::Elections.target(name)?.with("lease", held.lease());
         let mut write = Write::new(Method::PUT, target, DEFAULT_TIMEOUT);
         write.repeat = Repeat::Harmless;
-        set_value(&mut write, value);
+        write.set_value(value);
         found(self.write(write).await?).map(drop)
     }
 
@@ -362,7 +362,7 @@ impl Client {
             write.repeat = Repeat::Harmless;
             write.wait_until = Some(until.map_or(longest, |until| until.min(longest)));
             if let Some(value) = &value {
-                set_value(&mut write, value.clone());
+                write.set_value(value.clone());
             }
             let error = match self.write(write).await {
                 Ok(response) => {
@@ -383,41 +383,30 @@ impl Client {
 
     /// Waits until a key does not exist. Waits forever if this client may not read the key.
     async fn until_deleted(&self, key: KeyRange) {
-        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
-        loop {
-            let error = match self.list(&key, &options).await {
-                Ok(listing) if listing.entries.is_empty() => return,
-                Ok(listing) => match self.watch(&key, Some(listing.revision)).await {
-                    Ok(mut watch) => loop {
-                        match watch.next().await {
-                            Ok(changes) => {
-                                if changes
-                                    .changes
-                                    .iter()
-                                    .any(|change| matches!(change, Change::Delete { .. }))
-                                {
-                                    return;
-                                }
-                            }
-                            Err(error) if error.is_temporary() => {}
-                            Err(error) => break error,
-                        }
-                    },
-                    Err(error) => error,
-                },
-                Err(error) => error,
-            };
+        while let Err(error) = self.watch_for_deletion(&key).await {
             if !error.is_temporary() && !matches!(error, Error::Compacted { .. }) {
                 std::future::pending::<()>().await;
             }
             sleep(PAUSE).await;
         }
     }
-}
 
-fn set_value(write: &mut Write, value: Value) {
-    write.headers.push(("content-type", value.content_type().to_owned()));
-    write.body = value.into_body();
+    async fn watch_for_deletion(&self, key: &KeyRange) -> Result<(), Error> {
+        let listing = self.list(key, &ReadOptions { linearizable: true, ..ReadOptions::default() }).await?;
+        if listing.entries.is_empty() {
+            return Ok(());
+        }
+
+        let mut watch = self.watch(key, Some(listing.revision)).await?;
+        let is_deletion = |change: &Change| matches!(change, Change::Delete { .. });
+        loop {
+            match watch.next().await {
+                Ok(changes) if changes.changes.iter().any(is_deletion) => return Ok(()),
+                Err(error) if !error.is_temporary() => return Err(error),
+                _ => {}
+            }
+        }
+    }
 }
 
 /// Renews a lease until the holder ends it, and revokes it then.

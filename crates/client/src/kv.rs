@@ -167,8 +167,7 @@ impl Client {
     /// Stores `value` under `key`.
     pub async fn put(&self, key: &str, value: Value, options: &WriteOptions) -> Result<Written, Error> {
         let mut write = self.key_write(Method::PUT, Target::of("/key", key)?, options);
-        write.headers.push(("content-type", value.content_type().to_owned()));
-        write.body = value.into_body();
+        write.set_value(value);
         reply::written(&found(self.write(write).await?)?)
     }
 

@@ -19,7 +19,7 @@ use crate::leader::Route;
 use crate::reply::{self, Meaning, Refusal};
 use crate::target::Target;
 use crate::transport::{Ask, SendError};
-use crate::{Client, Error};
+use crate::{Client, Error, Value};
 
 /// The first pause after a refusal: about the time of one round of replication.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -68,6 +68,11 @@ impl Write {
             timeout,
             wait_until: None,
         }
+    }
+
+    pub fn set_value(&mut self, value: Value) {
+        self.headers.push(("content-type", value.content_type().to_owned()));
+        self.body = value.into_body();
     }
 
     fn ask(&self, target: Target, key: Option<&str>, forwards: bool) -> Ask {

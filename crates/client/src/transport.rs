@@ -57,6 +57,11 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
+    pub fn json(method: Method, target: &str, body: String) -> Self {
+        let headers = vec![("content-type", "application/json".to_owned())];
+        Self { method, target: target.to_owned(), headers, body: body.into() }
+    }
+
     pub(crate) fn get(target: impl Into<String>) -> Self {
         Self { method: Method::GET, target: target.into(), headers: Vec::new(), body: Bytes::new() }
     }
