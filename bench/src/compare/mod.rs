@@ -8,6 +8,7 @@
 //! system ([`round`]), and then a second pair ([`returns`]). Its page ([`report`]) shows the medians of the rounds.
 
 mod accepted;
+mod gaps;
 mod growth;
 mod heavy;
 mod loads;

@@ -1,9 +1,8 @@
 //! Measures how other clients are affected while heavy requests are served.
 //!
-//! One client writes a small value every few milliseconds, to the nodes in turn. Each write has its own time
-//! limit, so a node that hangs delays no other write. The longest time between two accepted writes is the
-//! time that other applications would have waited. Meanwhile the nodes are asked for `/livez`, and their memory
-//! is observed. The Raft term before and after the requests shows whether there were elections.
+//! One client writes a small value to the nodes in turn, and measures the [`gaps`] between accepted writes.
+//! Meanwhile the nodes are asked for `/livez`, and their memory is observed. The Raft term before and after the
+//! requests shows whether there were elections.
 //!
 //! All this runs on a separate thread, because the main thread is busy with the heavy replies.
 
@@ -24,12 +23,10 @@ use serde::Serialize;
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 
-use crate::compare::outages::Accepted;
+use crate::compare::gaps::{self, Accepted, STEP};
 
-/// The time between two writes.
-const STEP: Duration = Duration::from_millis(5);
 /// The time after which a write is given up.
 const WRITE_LIMIT: Duration = Duration::from_secs(3);
 /// The time between two looks at a node's memory, and between two probes.
@@ -83,7 +80,9 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
         let target = EtcdTarget::new(urls, None)?;
         let before = target.term().await.ok();
         let (accepted, growth) = (Rc::new(Accepted::default()), Rc::new(Cell::new(0)));
-        spawn_local(keep_writing(Address::parse_all(urls)?, accepted.clone()));
+        let writers: Vec<_> = Address::parse_all(urls)?.into_iter().map(Writer::new).collect();
+        let writes = writers.into_iter().cycle().map(Writer::write);
+        spawn_local(gaps::keep_writing(writes, WRITE_LIMIT, accepted.clone()));
         spawn_local(keep_weighing(pids.to_vec(), growth.clone()));
         let slowest = Rc::new(Cell::new(Duration::ZERO));
         for node in Address::parse_all(urls)? {
@@ -113,21 +112,6 @@ async fn recovers(accepted: &Accepted) -> bool {
     accepted.any_since(ended)
 }
 
-async fn keep_writing(nodes: Vec<Address>, accepted: Rc<Accepted>) {
-    let nodes: Vec<_> = nodes.into_iter().map(|address| Rc::new(Writer::new(address))).collect();
-    let mut steps = interval(STEP);
-    steps.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    for node in nodes.iter().cycle() {
-        steps.tick().await;
-        let (node, accepted) = (node.clone(), accepted.clone());
-        spawn_local(async move {
-            if matches!(timeout(WRITE_LIMIT, node.write()).await, Ok(Ok(()))) {
-                accepted.now();
-            }
-        });
-    }
-}
-
 /// The connection for the writes to one node.
 struct Writer {
     address: Address,
@@ -136,11 +120,11 @@ struct Writer {
 }
 
 impl Writer {
-    fn new(address: Address) -> Self {
-        Self { address, channel: RefCell::new(None) }
+    fn new(address: Address) -> Rc<Self> {
+        Rc::new(Self { address, channel: RefCell::new(None) })
     }
 
-    async fn write(&self) -> Result<()> {
+    async fn write(self: Rc<Self>) -> Result<()> {
         let kept = self.channel.borrow().clone();
         let mut channel = match kept {
             Some(channel) => channel,
