@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use bellwether_testkit::Cluster;
 use bytes::Bytes;
 use futures::future::select_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use bellwether_load::target::{Freshness, Route, Session, Target};
 
@@ -57,5 +57,16 @@ pub async fn everywhere<T: Target>(target: &T) -> Result<()> {
 pub async fn until_done(mut attempt: impl AsyncFnMut() -> Result<()>) {
     while !matches!(timeout(TRY, attempt()).await, Ok(Ok(()))) {
         sleep(RETRY).await;
+    }
+}
+
+/// Repeats the attempt after each `pause`. Returns its first success, or its error once `limit` has passed.
+pub async fn retry<T>(limit: Duration, pause: Duration, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let end = Instant::now() + limit;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < end => sleep(pause).await,
+            outcome => return outcome,
+        }
     }
 }

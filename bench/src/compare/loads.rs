@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use bellwether_load::target::Target;
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::{self as load, Outcome, watch};
-use bellwether_testkit::{Cluster, NODES};
+use bellwether_testkit::Cluster;
 
 use super::Plan;
 use super::samples::{Clients, Connections, Figure, Job, Samples};
@@ -66,7 +66,7 @@ impl<T: Target> Party<'_, T> {
             }
         }
         let (outcome, before, after) = best.context("nothing measured")?;
-        after.record(&before, clients, plan.value_bytes, self.to, NODES);
+        after.record(&before, clients, plan.value_bytes, self.to);
         self.record(Job::Put, clients, &outcome)
     }
 

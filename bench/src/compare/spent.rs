@@ -6,8 +6,7 @@ use bellwether_load::KEY_BYTES;
 use bellwether_load::probe::process::written_bytes;
 use bellwether_load::target::Address;
 use bellwether_load::target::etcd::EtcdTarget;
-use bellwether_load::target::http::Link;
-use bellwether_testkit::Cluster;
+use bellwether_testkit::{Cluster, NODES};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 
@@ -39,15 +38,8 @@ impl Spent {
     }
 
     /// Adds the cost of an average node since `before`, for writes of this size.
-    pub fn record(
-        &self,
-        before: &Self,
-        clients: Clients,
-        value_bytes: usize,
-        to: &mut Samples,
-        nodes: usize,
-    ) {
-        let writes = (self.revision - before.revision) as f64 * nodes as f64;
+    pub fn record(&self, before: &Self, clients: Clients, value_bytes: usize, to: &mut Samples) {
+        let writes = (self.revision - before.revision) as f64 * NODES as f64;
         if writes == 0.0 {
             return;
         }
@@ -59,8 +51,7 @@ impl Spent {
 }
 
 async fn synced(node: &Address) -> Result<f64> {
-    let request = node.request(Method::GET, "/metrics", Bytes::new())?;
-    let reply = Link::open(node).await?.exchange(request).await?;
+    let reply = node.send(Method::GET, "/metrics", Bytes::new()).await?;
     ensure!(reply.status() == StatusCode::OK, "status {}", reply.status());
     count(std::str::from_utf8(reply.body())?).context("no count of syncs")
 }

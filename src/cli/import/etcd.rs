@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bellwether_load::target::etcd::grpc::{Channel, Replies, Requests};
-use bellwether_load::target::etcd::{GRANT, KEEP_ALIVE, RANGE, TXN, WATCH};
+use bellwether_load::target::etcd::{GRANT, KEEP_ALIVE, RANGE, REVOKE, TXN, WATCH};
 use bellwether_load::target::{Address, Driver};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -27,7 +27,6 @@ use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_etcd_api::mvccpb::{Event, KeyValue};
 use bellwether_node::session::ops::KeyRange;
 
-const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].

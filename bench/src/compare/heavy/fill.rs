@@ -12,6 +12,7 @@ use bellwether_etcd_api::etcdserverpb::{
 };
 use bellwether_load::Values;
 use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::etcd::{GRANT, TXN};
 use bellwether_load::target::{Address, Driver};
 use bytes::Bytes;
 use tokio::task::LocalSet;
@@ -61,7 +62,7 @@ pub fn key(number: u64) -> Bytes {
 
 async fn grant(channel: &mut Channel) -> Result<i64> {
     let request = LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 };
-    let granted: LeaseGrantResponse = channel.call("/etcdserverpb.Lease/LeaseGrant", &request).await?;
+    let granted: LeaseGrantResponse = channel.call(GRANT, &request).await?;
     ensure!(granted.error.is_empty(), "a lease was refused: {}", granted.error);
     Ok(granted.id)
 }
@@ -82,7 +83,7 @@ impl Filler {
             self.next.set(end);
             let success = (first..end).map(|number| self.put(number)).collect();
             let request = TxnRequest { success, ..TxnRequest::default() };
-            let written = timeout(LIMIT, channel.call("/etcdserverpb.KV/Txn", &request)).await;
+            let written = timeout(LIMIT, channel.call(TXN, &request)).await;
             let () = written.with_context(|| format!("no answer within {LIMIT:?}"))??;
         }
         Ok(())

@@ -23,7 +23,7 @@ use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Address, Target};
 use bellwether_testkit::{Cluster, etcd_version};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Compare, accepted};
 use crate::probe::machine::Machine;
@@ -106,13 +106,7 @@ async fn measure(cluster: Cluster, case: Case) -> Result<Measured> {
 
 /// Returns the nodes with the leader first, as soon as there is a leader.
 async fn leader_first(cluster: &Cluster, target: &EtcdTarget) -> Result<Vec<Address>> {
-    let until = Instant::now() + LEADER_LIMIT;
-    let leader = loop {
-        match target.leader().await {
-            Err(_) if Instant::now() < until => sleep(REST).await,
-            leader => break leader?,
-        }
-    };
+    let leader = accepted::retry(LEADER_LIMIT, REST, async || target.leader().await).await?;
     let mut nodes = Address::parse_all(&cluster.urls())?;
     nodes.rotate_left(leader);
     Ok(nodes)

@@ -13,9 +13,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bellwether_etcd_api::etcdserverpb::PutRequest;
 use bellwether_load::probe::process::resident_bytes;
-use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::etcd::grpc::Channel;
-use bellwether_load::target::http::Link;
+use bellwether_load::target::etcd::{EtcdTarget, PUT};
 use bellwether_load::target::{Address, Driver};
 use bytes::Bytes;
 use http::Method;
@@ -132,7 +131,7 @@ impl Writer {
         };
         let (key, value) = ("observer".into(), Bytes::from_static(b"1"));
         let request = PutRequest { key, value, ..PutRequest::default() };
-        let written: Result<()> = channel.call("/etcdserverpb.KV/Put", &request).await;
+        let written: Result<()> = channel.call(PUT, &request).await;
         *self.channel.borrow_mut() = written.is_ok().then_some(channel);
         written
     }
@@ -140,12 +139,10 @@ impl Writer {
 
 /// Asks for `/livez` on a new connection each time, as Kubernetes does, and records the slowest answer.
 async fn keep_probing(node: Address, slowest: Rc<Cell<Duration>>) {
-    let probe =
-        async || Link::open(&node).await?.exchange(node.request(Method::GET, "/livez", Bytes::new())?).await;
     loop {
         let began = Instant::now();
         // Only the time counts: a node that has ended is reported elsewhere.
-        let _ = probe().await;
+        let _ = node.send(Method::GET, "/livez", Bytes::new()).await;
         slowest.set(slowest.get().max(began.elapsed()));
         sleep(LOOK_STEP).await;
     }

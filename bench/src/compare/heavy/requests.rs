@@ -9,9 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use bellwether_etcd_api::etcdserverpb::*;
 use bellwether_load::Values;
-use bellwether_load::target::etcd::EncodedEvents;
 use bellwether_load::target::etcd::grpc::Channel;
-use bellwether_load::target::http::Link;
+use bellwether_load::target::etcd::{DELETE_RANGE, EncodedEvents, PUT, RANGE, REVOKE, WATCH};
 use bellwether_load::target::{Address, Driver};
 use bytes::Bytes;
 use http::{Method, StatusCode};
@@ -25,7 +24,6 @@ use super::fill::{END, Filled, PREFIX};
 /// The time after which a request is given up.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
 /// A range from the key `\0` on.
 const ALL_AS_JSON: &str = r#"{"key":"AA==","range_end":"AA=="}"#;
 
@@ -107,15 +105,14 @@ async fn list(node: &Address) -> Result<()> {
 
 async fn delete(node: &Address, case: &Case) -> Result<()> {
     let request = DeleteRangeRequest { key: PREFIX.into(), range_end: END.into(), prev_kv: false };
-    let reply: DeleteRangeResponse =
-        connect(node).await?.call("/etcdserverpb.KV/DeleteRange", &request).await?;
+    let reply: DeleteRangeResponse = connect(node).await?.call(DELETE_RANGE, &request).await?;
     ensure!(reply.deleted as u64 == case.keys, "{} keys were deleted", reply.deleted);
     Ok(())
 }
 
 async fn revoke(node: &Address, lease: i64) -> Result<()> {
     let request = LeaseRevokeRequest { id: lease };
-    connect(node).await?.call("/etcdserverpb.Lease/LeaseRevoke", &request).await
+    connect(node).await?.call(REVOKE, &request).await
 }
 
 /// Writes all values, even after a refusal, as separate applications would.
@@ -125,7 +122,7 @@ async fn write_large_values(node: &Address, values: &Values, client: usize) -> R
     for number in 0..LARGE_VALUES {
         let (key, value) = (format!("large/{client}/{number}").into(), values.get(number as u64).clone());
         let request = PutRequest { key, value, ..PutRequest::default() };
-        outcome = outcome.and(channel.call("/etcdserverpb.KV/Put", &request).await);
+        outcome = outcome.and(channel.call(PUT, &request).await);
     }
     outcome
 }
@@ -135,7 +132,7 @@ async fn catch_up(node: &Address, case: &Case) -> Result<()> {
     let create = WatchCreateRequest { key, range_end, start_revision: 1, ..WatchCreateRequest::default() };
     let create = watch_request::RequestUnion::CreateRequest(create);
     let request = WatchRequest { request_union: Some(create) };
-    let (_requests, mut replies) = connect(node).await?.stream("/etcdserverpb.Watch/Watch", &request).await?;
+    let (_requests, mut replies) = connect(node).await?.stream(WATCH, &request).await?;
     let mut events = 0;
     while events < case.keys {
         let reply: EncodedEvents =
@@ -147,7 +144,7 @@ async fn catch_up(node: &Address, case: &Case) -> Result<()> {
 }
 
 async fn over_http(node: &Address, method: Method, path: &str, body: &'static str) -> Result<()> {
-    let reply = Link::open(node).await?.exchange(node.request(method, path, Bytes::from(body))?).await?;
+    let reply = node.send(method, path, Bytes::from(body)).await?;
     let (status, body) = (reply.status(), reply.body());
     ensure!(status == StatusCode::OK, "{status}: {}", String::from_utf8_lossy(body));
     Ok(())

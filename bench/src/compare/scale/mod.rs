@@ -13,8 +13,8 @@ use anyhow::{Context, Result, ensure};
 use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, SnapshotRequest,
 };
-use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::etcd::{DELETE_RANGE, EtcdTarget};
 use bellwether_load::target::{Address, Driver};
 use bellwether_testkit::Cluster;
 use rustix::process::Signal;
@@ -125,7 +125,7 @@ async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
     let mut revision = 0;
     let delete = async {
         let half = DeleteRangeRequest { key: fill::key(0), range_end: fill::key(keys / 2), prev_kv: false };
-        let reply: DeleteRangeResponse = connect().await?.call("/etcdserverpb.KV/DeleteRange", &half).await?;
+        let reply: DeleteRangeResponse = connect().await?.call(DELETE_RANGE, &half).await?;
         revision = reply.header.context("a reply without a header")?.revision;
         Ok(())
     };

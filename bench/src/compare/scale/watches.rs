@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use bellwether_etcd_api::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 use bellwether_load::probe::process::resident_bytes;
-use bellwether_load::target::etcd::WATCH;
 use bellwether_load::target::etcd::grpc::Channel;
+use bellwether_load::target::etcd::{PUT, WATCH};
 use bellwether_load::target::{Address, Driver};
 use bellwether_testkit::Cluster;
 use serde::Serialize;
@@ -53,7 +53,7 @@ pub async fn measure(cluster: &Cluster, watches: u64, prefixes: bool) -> Result<
     let began = Instant::now();
     for (first, _, replies) in &mut streams {
         let put = PutRequest { key: fill::key(*first), ..PutRequest::default() };
-        let () = channel.call("/etcdserverpb.KV/Put", &put).await?;
+        let () = channel.call(PUT, &put).await?;
         let reply: WatchResponse = replies.next().await?.context("the stream ended")?;
         let keys: Vec<_> = reply.events.into_iter().filter_map(|event| Some(event.kv?.key)).collect();
         ensure!(keys == [put.key], "the events were for {keys:?}");

@@ -12,11 +12,11 @@ use serde::Serialize;
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Secured, ask, credentials};
-use crate::compare::Plan;
 use crate::compare::loads::ensure_few_errors;
+use crate::compare::{Plan, accepted};
 
 /// The time between two guesses: 10,000 guesses per minute.
 const STEP: Duration = Duration::from_millis(6);
@@ -58,24 +58,14 @@ pub async fn run(side: &Secured, plan: &Plan) -> Result<Guessed> {
     drop(end);
     let guesses = told.await.context("the attacker panicked")??;
     let guessed = guessed?;
+    let last_term = accepted::retry(SETTLED, PAUSE, async || target.term().await).await?;
     Ok(Guessed {
         calm_p99_ms: calm.p99_us as f64 / 1000.0,
         p99_ms: guessed.p99_us as f64 / 1000.0,
         unanswered: guessed.errors,
-        elections: settled(&target).await?.saturating_sub(term),
+        elections: last_term.saturating_sub(term),
         guesses,
     })
-}
-
-/// Returns the term as soon as any node reports it.
-async fn settled(target: &EtcdTarget) -> Result<u64> {
-    let end = Instant::now() + SETTLED;
-    loop {
-        match target.term().await {
-            Err(_) if Instant::now() < end => sleep(PAUSE).await,
-            term => return term,
-        }
-    }
 }
 
 async fn write(side: &Secured, target: &EtcdTarget, plan: &Plan, what: &str) -> Result<Outcome> {

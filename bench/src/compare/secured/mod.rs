@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
-use bellwether_load::target::http::Link;
 use bellwether_load::target::{Access, Address};
 use bellwether_testkit::{Certs, Cluster, NODES, etcd_version};
 use bytes::Bytes;
@@ -181,9 +180,7 @@ fn credentials(password: &str) -> String {
 
 /// Sends a request to etcd's Auth service.
 async fn ask(node: &Address, path: &str, body: &str) -> Result<Bytes> {
-    let request =
-        node.request(Method::POST, &format!("/v3/auth/{path}"), Bytes::copy_from_slice(body.as_bytes()))?;
-    let reply = Link::open(node).await?.exchange(request).await?;
+    let reply = node.send(Method::POST, &format!("/v3/auth/{path}"), body.to_owned().into()).await?;
     let text = String::from_utf8_lossy(reply.body());
     ensure!(reply.status().is_success(), "{path}: {}: {text}", reply.status());
     Ok(reply.into_body())

@@ -36,6 +36,11 @@ impl Address {
         self.log_in(request.headers_mut());
         Ok(request)
     }
+
+    /// Sends one request on a new connection.
+    pub async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Response<Bytes>> {
+        Link::open(self).await?.exchange(self.request(method, path, body)?).await
+    }
 }
 
 /// The connection of one client, which sends one request after another.
