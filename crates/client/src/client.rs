@@ -144,7 +144,7 @@ impl Client {
         let mut unreachable = Vec::new();
         for endpoint in &self.inner.endpoints {
             match self.inner.transport.send(endpoint, &ask, CALL_TIMEOUT).await {
-                Ok(response) => return reply::answer(&response),
+                Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
             }
@@ -185,7 +185,7 @@ impl Client {
             let body = Limited::new(body, MAX_REFUSAL_BYTES).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
             // The reply is a refusal, so this returns an error.
-            reply::answer(&Response::from_parts(head, body))?;
+            reply::call_result(&Response::from_parts(head, body))?;
         }
         Err(Error::Unreachable { why: unreachable.join("; ") })
     }

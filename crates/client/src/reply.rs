@@ -237,7 +237,7 @@ const PERMISSION_DENIED: i32 = 7;
 const UNAUTHENTICATED: i32 = 16;
 
 /// The reply to an operator's call, through etcd's gateway or under `/v1`.
-pub(crate) fn answer(response: &Response<Bytes>) -> Result<Bytes, Error> {
+pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
     if response.status().is_success() {
         return Ok(response.body().clone());
     }

@@ -81,7 +81,7 @@ impl<S: Session> Client<S> {
             let Turn { since, now } = self.turns.turn(answered.take()).await;
             let Some(ticket) = self.shared.tally.begin() else { return };
             deadline.as_mut().reset(now + self.shared.load.timeout);
-            let answer = self.answer(deadline.as_mut()).await;
+            let answer = self.request_until(deadline.as_mut()).await;
             let now = Instant::now();
             self.shared.tally.end(ticket, since, now, &answer);
             answered = answer.is_ok().then_some(now);
@@ -93,7 +93,7 @@ impl<S: Session> Client<S> {
         }
     }
 
-    async fn answer(&mut self, deadline: Pin<&mut Sleep>) -> Result<Answer> {
+    async fn request_until(&mut self, deadline: Pin<&mut Sleep>) -> Result<Answer> {
         tokio::select! { biased;
             answer = self.request() => answer,
             () = deadline => {

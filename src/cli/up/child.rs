@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::narrate::Terminal;
+use super::event_log::Terminal;
 use super::plan::NodeSpec;
 use crate::cli::logging;
 
@@ -79,7 +79,7 @@ async fn relay(index: usize, name: String, stderr: impl AsyncRead + Unpin, termi
     }
 }
 
-/// Carries out orders until the process ends.
+/// Executes orders until the process ends.
 async fn tend(
     index: usize,
     mut child: Child,
@@ -102,10 +102,10 @@ async fn tend(
                     Order::Stop => kill_at = Some(Instant::now() + STOP_GRACE),
                     Order::Pause | Order::Resume => {}
                 }
-                carry_out(&child, order);
+                execute(&child, order);
             }
             () = overdue, if kill_at.is_some() => {
-                carry_out(&child, Order::Kill);
+                execute(&child, Order::Kill);
                 kill_at = None;
             }
         }
@@ -119,7 +119,7 @@ async fn tend(
     let _ = ended.send(Ended { index, status, at });
 }
 
-fn carry_out(child: &Child, order: Order) {
+fn execute(child: &Child, order: Order) {
     let signals: &[Signal] = match order {
         Order::Kill => &[Signal::KILL],
         // A paused process receives SIGTERM only after it continues.

@@ -43,14 +43,14 @@ fn no_socket(path: &Path, error: &std::io::Error) -> Failure {
 pub async fn serve(listener: UnixListener, asked: mpsc::UnboundedSender<Asked>) {
     while !asked.is_closed() {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(answer(stream, asked.clone()))),
+            Ok((stream, _)) => drop(tokio::spawn(handle_connection(stream, asked.clone()))),
             // This can mean that no file descriptor is free. The pause avoids a busy loop.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-async fn answer(mut stream: UnixStream, asked: mpsc::UnboundedSender<Asked>) {
+async fn handle_connection(mut stream: UnixStream, asked: mpsc::UnboundedSender<Asked>) {
     let (reader, mut writer) = stream.split();
     let mut line = String::new();
     let mut reader = tokio::io::BufReader::new(reader.take(MAX_LINE_BYTES));

@@ -3,11 +3,11 @@
 //! [`plan`] chooses names, ports and directories, and stores them, so that a second `up` continues with the
 //! same data. [`supervise`] is the only loop that changes the state of the nodes. It receives events from
 //! [`child`] (one task per process), [`watch`] (a new leader), [`control`] (`bellwether node ...` in another
-//! terminal), and from signals. Only [`narrate`] writes to the terminal.
+//! terminal), and from signals. Only [`event_log`] writes to the terminal.
 
 mod child;
 pub mod control;
-mod narrate;
+mod event_log;
 mod plan;
 mod supervise;
 mod watch;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::DEFAULT_DIR;
 use super::child::{self, Ended, Order};
 use super::control::{self, Asked};
-use super::narrate::{Hints, Terminal, what_to_try};
+use super::event_log::{Hints, Terminal, what_to_try};
 use super::plan::{NodeSpec, Plan};
 use super::watch::{self, Leads};
 use crate::cli::Failure;
@@ -203,11 +203,11 @@ impl Supervisor {
             true => self.start(end.index).map(|()| format!("{text}{wiped} and was started again")),
             false => Ok(text),
         });
-        self.answer(waiting, end.index, done, restart && !wipes);
+        self.send_replies(waiting, end.index, done, restart && !wipes);
     }
 
     /// Answers at once, or when a started node is ready, so that the user's next command finds it serving.
-    fn answer(
+    fn send_replies(
         &self,
         waiting: Vec<oneshot::Sender<Reply>>,
         index: usize,
@@ -239,7 +239,7 @@ impl Supervisor {
         match request.action {
             NodeAction::Add => {
                 let done = self.add();
-                return self.answer(vec![reply], self.slots.len() - 1, done, request.awaits_ready);
+                return self.send_replies(vec![reply], self.slots.len() - 1, done, request.awaits_ready);
             }
             NodeAction::List => return drop(reply.send(Ok(self.list()))),
             NodeAction::Play | NodeAction::Judge => {
@@ -300,7 +300,7 @@ impl Supervisor {
             NodeAction::Start => request.awaits_ready && self.majority_runs(),
             action => action == NodeAction::Restart,
         };
-        self.answer(vec![reply], index, done, when_ready);
+        self.send_replies(vec![reply], index, done, when_ready);
     }
 
     fn majority_runs(&self) -> bool {

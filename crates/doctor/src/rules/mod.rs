@@ -4,9 +4,9 @@ mod availability;
 mod clients;
 pub mod disk;
 pub mod lag;
+mod maintenance;
 mod network;
 pub mod process;
-mod upkeep;
 
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Member};
@@ -31,10 +31,10 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(process::memory(cluster));
     findings.extend(network::cut(cluster));
     findings.extend(network::slow(cluster));
-    findings.extend(upkeep::certificates(cluster));
-    findings.extend(upkeep::settings(cluster));
-    findings.extend(upkeep::versions(cluster));
-    findings.extend(upkeep::backup(cluster));
+    findings.extend(maintenance::certificates(cluster));
+    findings.extend(maintenance::settings(cluster));
+    findings.extend(maintenance::versions(cluster));
+    findings.extend(maintenance::backup(cluster));
 
     // These are symptoms, which are worth a finding only if their cause is unknown.
     findings.extend(lag::lagging(cluster, &findings));

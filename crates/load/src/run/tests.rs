@@ -57,7 +57,7 @@ impl Target for Toy {
 }
 
 impl ToySession {
-    async fn answer(&mut self) -> Result<()> {
+    async fn respond(&mut self) -> Result<()> {
         if let Some((from, to)) = self.toy.stall {
             let since = self.toy.began.elapsed();
             if (from..to).contains(&since) {
@@ -88,21 +88,21 @@ impl Session for ToySession {
     async fn put(&mut self, key: &str, value: &Bytes) -> Result<()> {
         assert_eq!(value.len(), 256);
         self.write(key);
-        self.answer().await
+        self.respond().await
     }
 
     async fn get(&mut self, key: &str, _: Freshness) -> Result<bool> {
-        self.answer().await?;
+        self.respond().await?;
         Ok(self.revision(key) > 0)
     }
 
     async fn modified(&mut self, key: &str) -> Result<u64> {
-        self.answer().await?;
+        self.respond().await?;
         Ok(self.revision(key))
     }
 
     async fn swap(&mut self, key: &str, _: &Bytes, seen: u64) -> Result<Swap> {
-        self.answer().await?;
+        self.respond().await?;
         match self.revision(key) {
             revision if revision == seen => Ok(Swap::Done(self.write(key))),
             other => Ok(Swap::Lost(other)),
@@ -110,13 +110,13 @@ impl Session for ToySession {
     }
 
     async fn range(&mut self, start: &str, end: &str, limit: u32, _: Freshness) -> Result<usize> {
-        self.answer().await?;
+        self.respond().await?;
         let asked = start.to_owned()..end.to_owned();
         Ok(self.toy.rows.borrow().0.range(asked).take(limit as usize).count())
     }
 
     async fn keep_alive(&mut self) -> Result<()> {
-        self.answer().await
+        self.respond().await
     }
 
     fn give_up(&mut self) {}
