@@ -77,7 +77,7 @@ mod tests {
     fn costs_are_an_average_node_s_by_write() {
         let at = |revision, syncs, disk_bytes| Spent { revision, syncs, disk_bytes };
         let mut samples = Samples::default();
-        at(110, 30.0, 6000).record(&at(10, 0.0, 0), Clients::Most, 190, &mut samples, 3);
+        at(110, 30.0, 6000).record(&at(10, 0.0, 0), Clients::Most, 190, &mut samples);
         assert_eq!(samples.median(Figure::SyncsPerWrite(Clients::Most)), Some(0.1));
         assert_eq!(samples.median(Figure::DiskBytesPerByte(Clients::Most)), Some(0.1));
     }

@@ -22,7 +22,7 @@ use serde::Serialize;
 use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep};
 
 use crate::compare::gaps::{self, Accepted, STEP};
 
