@@ -6,7 +6,6 @@ use serde::Deserialize;
 use bellwether_client::encode_key;
 
 use super::endpoints::{self, Call, Endpoints};
-use super::status::columns;
 use super::{Failure, output};
 
 #[derive(Debug, clap::Args)]
@@ -40,18 +39,16 @@ impl Du {
             "" => "/v1/usage".to_owned(),
             prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
         };
-        let asking = async { Ok(client.request(Method::GET, &path, String::new()).await?) };
-        let usage: Usage =
-            serde_json::from_slice(&endpoints::run(Call::Read, asking)?).map_err(Failure::error)?;
+        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
+        let usage: Usage = serde_json::from_slice(&body).map_err(Failure::error)?;
         let line = |name: &str, keys: u64, bytes: u64| {
             [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
         };
-        let mut lines = vec![["BYTES", "KEYS", "PREFIX"].map(str::to_owned)];
-        lines.extend(usage.parts.iter().map(|part| {
+        let parts = usage.parts.iter().map(|part| {
             let name = if part.prefix == self.prefix { "(other keys)" } else { &part.prefix };
             line(name, part.keys, part.bytes)
-        }));
-        lines.push(line("total", usage.keys, usage.bytes));
-        output::print(columns(&lines))
+        });
+        let total = line("total", usage.keys, usage.bytes);
+        output::print(output::table(["BYTES", "KEYS", "PREFIX"], parts.chain([total])))
     }
 }
