@@ -211,16 +211,8 @@ async fn peers_with_different_sets_are_explained() {
     let _second = Process::start(&env, &cluster.log_path(cluster.name(1)));
     let _third = Process::start(&cluster.env_of(2), &cluster.log_path(cluster.name(2)));
     eventually(PATIENCE, || async {
-        let said = said_by_all(&cluster);
+        let said = cluster.logs().concat();
         if said.contains("PEERS") { Ok(()) } else { Err(said) }
-    })
-    .await;
-}
-
-/// Waits until the node's log contains this text.
-async fn tells(cluster: &Cluster, i: usize, what: &str) {
-    eventually(PATIENCE, || async {
-        if cluster.told(i, what) { Ok(()) } else { Err(format!("no {what:?} in:\n{}", said_by_all(cluster))) }
     })
     .await;
 }
@@ -245,7 +237,7 @@ async fn nodes_with_different_secrets_say_so() {
         cluster.start_with(i, &with_secret(pair(i), secret)).await;
     }
     for i in 0..2 {
-        tells(&cluster, i, REFUSED).await;
+        cluster.wait_told(i, REFUSED).await;
         eventually(PATIENCE, || async {
             let ready = cluster.get(i, "/readyz").await.expect(503).text();
             if ready.contains(REFUSED) { Ok(()) } else { Err(ready) }
@@ -257,11 +249,11 @@ async fn nodes_with_different_secrets_say_so() {
     cluster.start_with(1, &with_secret(pair(1), "ours")).await;
     cluster.ask_until(0, Request::get("/readyz"), 200).await;
     cluster.start_with(2, &with_secret(cluster.env_to_join(2, 0), "theirs")).await;
-    tells(&cluster, 2, REFUSED).await;
+    cluster.wait_told(2, REFUSED).await;
     cluster.kill9(1);
     std::fs::remove_file(cluster.log_path(cluster.name(1))).expect("it was there");
     cluster.start_with(1, &with_secret(pair(1), "theirs")).await;
-    tells(&cluster, 1, REFUSED).await;
+    cluster.wait_told(1, REFUSED).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -272,8 +264,8 @@ async fn a_node_without_tls_and_one_with_tls_say_so() {
     env.extend(certs.env_of(cluster.name(1)));
     set(&mut env, "PEERS", cluster.url(0).replace("http:", "https:"));
     cluster.start_with(1, &env).await;
-    tells(&cluster, 0, "uses TLS, and this node does not").await;
-    tells(&cluster, 1, "does not use TLS, and this node does").await;
+    cluster.wait_told(0, "uses TLS, and this node does not").await;
+    cluster.wait_told(1, "does not use TLS, and this node does").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,7 +278,7 @@ async fn members_with_certificates_of_two_cas_say_so() {
         cluster.start_with(i, &env).await;
     }
     for i in 0..2 {
-        tells(&cluster, i, "use certificates of the same CA on every node").await;
+        cluster.wait_told(i, "use certificates of the same CA on every node").await;
     }
 }
 
@@ -303,13 +295,7 @@ async fn a_peer_url_that_leads_to_another_program_is_named() {
     });
     let cluster = Cluster::new(1, &[("PEERS", &url)]);
     cluster.start(0).await;
-    tells(&cluster, 0, &format!("{url} is another program")).await;
+    cluster.wait_told(0, &format!("{url} is another program")).await;
     assert!(cluster.told(0, "404 Not Found"));
     other.abort();
-}
-
-/// All log lines in which the nodes say why they do not start.
-fn said_by_all(cluster: &Cluster) -> String {
-    let log = |i| std::fs::read_to_string(cluster.log_path(cluster.name(i))).unwrap_or_default();
-    (0..cluster.len()).map(log).collect()
 }

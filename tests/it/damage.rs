@@ -102,7 +102,7 @@ async fn damaged_everywhere(damage: Damage) {
                     unharmed += 1;
                 }
                 Err(code) => {
-                    let log = fs::read_to_string(cluster.log_path(cluster.name(0))).unwrap_or_default();
+                    let log = cluster.log(0);
                     assert_eq!(code, Some(1), "{told}:\n{log}");
                     // redb panics on damage when built for debugging, and reports it otherwise.
                     let redb = cfg!(debug_assertions) && log.contains("tree_store");

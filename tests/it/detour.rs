@@ -1,6 +1,6 @@
 //! An address that leads to another node for a while, as when a host's address is given away.
 
-use crate::support::{Cluster, Detoured, PATIENCE, Request, Route, eventually};
+use crate::support::{Cluster, Detoured, Request, Route};
 
 /// The other node refuses and keeps the connections open.
 #[tokio::test(flavor = "multi_thread")]
@@ -14,11 +14,7 @@ async fn a_connection_to_the_wrong_member_is_given_up() {
 
     detour.lead_to(cluster.port(other));
     detour.cut_connections();
-    eventually(PATIENCE, || async {
-        let refused = cluster.told(leader, "is meant for member");
-        if refused { Ok(()) } else { Err("the leader was not refused".to_owned()) }
-    })
-    .await;
+    cluster.wait_told(leader, "is meant for member").await;
     detour.lead_to(cluster.port(follower));
     cluster.ask_until(leader, Request::put("/key/after?ack=all&timeout=1000", "1"), 200).await;
     cluster.wait_equal_hashes().await;

@@ -249,9 +249,8 @@ async fn full_to_the_end(leads: bool) {
 
 /// Expects that the node has stopped by itself with an error, and has logged the reason.
 async fn expect_failed(cluster: &Cluster, i: usize, why: &str) {
-    let log = || fs::read_to_string(cluster.log_path(cluster.name(i))).unwrap_or_default();
-    assert_eq!(cluster.wait_exit(i).await, Some(1), "{}", log());
-    let log = log();
+    assert_eq!(cluster.wait_exit(i).await, Some(1), "{}", cluster.log(i));
+    let log = cluster.log(i);
     assert!(log.contains(why), "it does not say {why:?}:\n{log}");
     assert!(!log.contains("panicked"), "{log}");
 }

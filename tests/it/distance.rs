@@ -67,10 +67,7 @@ async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
     let ready = eventually_says(cluster, 1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
     assert!(ready.contains("the round trip between members is"), "{ready}");
     assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
-    eventually(PATIENCE, || async {
-        cluster.told(1, "set ELECTION_TIMEOUT_MS=").then_some(()).ok_or("nothing in the log".to_owned())
-    })
-    .await;
+    cluster.wait_told(1, "set ELECTION_TIMEOUT_MS=").await;
 }
 
 /// The writes during the transfer would push the entries after the snapshot out of the log several times.

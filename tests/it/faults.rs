@@ -267,13 +267,7 @@ async fn cut_off_past_the_log(rules: Value) {
     lab.heal().await;
     lab.expect_whole().await;
     // The node logs this line at the end, so its state may be visible earlier.
-    eventually(PATIENCE, || async {
-        cluster
-            .told(behind, "installed a snapshot")
-            .then_some(())
-            .ok_or_else(|| "it came back without one".to_owned())
-    })
-    .await;
+    cluster.wait_told(behind, "installed a snapshot").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

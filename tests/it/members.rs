@@ -124,11 +124,7 @@ async fn add(cluster: &Cluster, i: usize, at: usize) {
 
 /// Waits until a leader has accepted the node as a new member, which may not have any data yet.
 async fn wait_accepted(cluster: &Cluster, i: usize) {
-    eventually(PATIENCE, || async {
-        let is_accepted = cluster.told(i, "receives the data from the leader");
-        if is_accepted { Ok(()) } else { Err(format!("{} is not accepted", cluster.name(i))) }
-    })
-    .await;
+    cluster.wait_told(i, "receives the data from the leader").await;
 }
 
 /// The case of etcd's issue 3699.

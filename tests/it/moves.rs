@@ -100,11 +100,7 @@ async fn a_node_that_moved_twice_leads_nobody_to_its_last_address() {
     slow.iter_mut().for_each(|env| env.push(("ELECTION_TIMEOUT_MS".to_owned(), "60000".to_owned())));
     cluster.start_with(0, &slow[0]).await;
     cluster.start_with(moved, &slow[1]).await;
-    eventually(PATIENCE, || async {
-        let knows = cluster.told(moved, &format!("node-3 is reached at {}", cluster.url(moved)));
-        if knows { Ok(()) } else { Err("nobody told it where it is".to_owned()) }
-    })
-    .await;
+    cluster.wait_told(moved, &format!("node-3 is reached at {}", cluster.url(moved))).await;
     cluster.kill9(0);
     cluster.kill9(moved);
     cluster.move_to_another_port(moved);
@@ -130,11 +126,7 @@ async fn a_new_advertise_url_is_taken_over_if_it_leads_to_the_node() {
         works(&cluster, "1").await;
         wait_for_urls(&cluster, &expected).await;
     }
-    eventually(PATIENCE, || async {
-        let told = cluster.told(changed, "does not find this node there");
-        if told { Ok(()) } else { Err("no word about ADVERTISE_URL".to_owned()) }
-    })
-    .await;
+    cluster.wait_told(changed, "does not find this node there").await;
 }
 
 /// No node knows where the others are. Each node says what to do.
@@ -153,11 +145,7 @@ async fn nodes_that_moved_without_new_peers_say_so() {
         cluster.start_with(i, &env).await;
     }
     for i in 0..3 {
-        eventually(PATIENCE, || async {
-            let told = cluster.told(i, "put its new URL into PEERS");
-            if told { Ok(()) } else { Err(format!("{} says nothing", cluster.name(i))) }
-        })
-        .await;
+        cluster.wait_told(i, "put its new URL into PEERS").await;
     }
 }
 

@@ -4,7 +4,6 @@
 //! The votes decide who wins. A log that is behind, or a busy machine, may prevent the election of the first
 //! node in the order. The tests therefore check only what holds for any winner.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, cut, env_number, eventually,
+    expect_one_logged_leader_a_term,
 };
 
 /// Limit of elections that a fault may cause in addition to the first one.
@@ -111,20 +111,6 @@ async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
     assert!(after <= before + FEW_TERMS, "{policy}: from term {before} to {after}");
 }
 
-/// Checks the log lines of all nodes over the whole history.
-fn expect_one_leader_a_term(cluster: &Cluster) {
-    let mut leaders = BTreeMap::<u64, BTreeSet<&str>>::new();
-    for i in 0..cluster.len() {
-        let log = cluster.log(i);
-        let terms = log.lines().filter_map(|line| line.split_once("Became LEADER for term "));
-        for (_, term) in terms {
-            leaders.entry(term.parse().expect("a term")).or_default().insert(cluster.name(i));
-        }
-    }
-    assert!(leaders.len() > 1, "no election was told of: {leaders:?}");
-    assert!(leaders.values().all(|names| names.len() == 1), "two leaders in one term: {leaders:?}");
-}
-
 async fn keeps_one_leader_a_term(policy: &str) {
     let lab = Lab::started_with(&[("ELECTION", policy)]).await;
     let observer = Observer::start(&lab.cluster.ports());
@@ -137,7 +123,7 @@ async fn keeps_one_leader_a_term(policy: &str) {
     lab.expect_whole().await;
     workload.finish().await;
     observer.expect_one_leader_a_term();
-    expect_one_leader_a_term(&lab.cluster);
+    assert!(expect_one_logged_leader_a_term(&lab.cluster) > 1, "no election was told of");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -248,12 +234,9 @@ struct TakeOver {
 
 /// All log lines of all nodes that contain this text.
 fn told(cluster: &Cluster, what: &str) -> Vec<String> {
-    let mut told = Vec::new();
-    for i in 0..cluster.len() {
-        let log = cluster.log(i);
-        told.extend(log.lines().filter(|line| line.contains(what)).map(str::to_owned));
-    }
-    told
+    let logs = cluster.logs();
+    let lines = logs.iter().flat_map(|log| log.lines());
+    lines.filter(|line| line.contains(what)).map(str::to_owned).collect()
 }
 
 /// The log lines with this text that are new.

@@ -272,11 +272,11 @@ async fn sound_nodes_never_raise_the_alarm() {
     })
     .await;
     cluster.wait_leader().await;
-    let mut logs = String::new();
+
     for i in 0..3 {
         assert_eq!(metric(&cluster, i, "bellwether_state_mismatch ", "").await, 0);
-        logs += &cluster.log(i);
     }
+    let logs = cluster.logs().concat();
     assert!(!logs.contains("ALARM") && !logs.contains("differs from"), "{logs}");
     assert!(logs.contains("installed a snapshot"), "no snapshot was needed");
     let compacted = cluster.status(0).await.expect("a status")["compactedRevision"].as_u64();

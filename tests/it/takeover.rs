@@ -132,10 +132,8 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     })
     .await;
     start(&cluster, 0).await;
-    eventually(PATIENCE, || async {
-        if cluster.told(0, "Starting again") { Ok(()) } else { Err("no majority has agreed".to_owned()) }
-    })
-    .await;
+    // The node logs this when a majority has agreed.
+    cluster.wait_told(0, "Starting again").await;
     // The founder may be killed at any point, also while it converts its data.
     cluster.kill9(0);
     start(&cluster, 0).await;

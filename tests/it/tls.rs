@@ -201,11 +201,7 @@ async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
     cluster.start_all().await;
     ask(&cluster, Some("client"), "h2").await.expect("not revoked yet");
     assert!(ask(&cluster, Some("revoked"), "h2").await.is_err());
-    eventually(PATIENCE, || async {
-        let warned = cluster.told(0, "revoked.crl is out of date");
-        if warned { Ok(()) } else { Err("no warning".to_owned()) }
-    })
-    .await;
+    cluster.wait_told(0, "revoked.crl is out of date").await;
     cluster.certs().replace("revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
     eventually(PATIENCE, || async {
         match ask(&cluster, Some("client"), "h2").await {
@@ -238,7 +234,7 @@ async fn a_connection_ends_when_its_certificate_is_revoked_and_others_stay() {
 /// Waits until every node has reloaded its certificates this many times since its start.
 async fn wait_reloaded(cluster: &Cluster, times: usize) {
     eventually(PATIENCE, || async {
-        let logs = (0..3).map(|i| cluster.log(i));
+        let logs = cluster.logs().into_iter();
         let behind = logs.filter(|log| log.matches("Certificates were reloaded").count() < times).count();
         if behind == 0 { Ok(()) } else { Err(format!("{behind} nodes have not read them")) }
     })

@@ -14,8 +14,6 @@
 //!
 //! After each change, the members must be ready within [`READY_WITHIN`] without help.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +21,9 @@ use bellwether_check::Outcome;
 use serde_json::json;
 
 use super::{CLIENTS, repeat};
-use crate::support::{Certs, Cluster, PATIENCE, Request, Rng, Settings, Workload, eventually};
+use crate::support::{
+    Certs, Cluster, PATIENCE, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_a_term,
+};
 
 const MAX_MEMBERS: usize = 5;
 /// One node more, so that a member can be replaced when there are five.
@@ -145,7 +145,12 @@ impl Episode {
         self.wait_whole().await;
         let history = self.workload.finish().await;
         self.cluster.wait_equal_hashes().await;
-        expect_one_leader_a_term(&self.cluster);
+        for (i, log) in self.cluster.logs().iter().enumerate() {
+            let panic = log.lines().find(|line| line.contains("panicked"));
+            assert_eq!(panic, None, "{}", self.cluster.name(i));
+        }
+        // Polling all nodes often enough would take hundreds of TLS handshakes a second.
+        expect_one_logged_leader_a_term(&self.cluster);
         // Requests to nodes that do not run are refused, and count for nothing.
         history.iter().filter(|op| op.outcome != Outcome::NotApplied).count()
     }
@@ -271,7 +276,7 @@ impl Episode {
     /// Waits until a removed member has ended, and deletes its directory.
     async fn retire(&mut self, old: usize) {
         assert_eq!(self.cluster.wait_exit(old).await, Some(1), "a removed member ends");
-        let log = log(&self.cluster, old);
+        let log = self.cluster.log(old);
         let last_run = log.rsplit(STARTED).next().unwrap_or_default();
         assert!(last_run.contains("was removed from cluster"), "it does not say why it ended: {last_run}");
         self.cluster.wipe(old);
@@ -346,29 +351,9 @@ impl Episode {
     /// The number of times that each member has read its certificates: at each start, and after each change.
     fn times_read(&self) -> Vec<usize> {
         let times = |i: &usize| {
-            let log = log(&self.cluster, *i);
+            let log = self.cluster.log(*i);
             log.matches(STARTED).count() + log.matches("Certificates were reloaded").count()
         };
         self.members.iter().map(times).collect()
     }
-}
-
-/// The log of a node, which is empty before its first start.
-fn log(cluster: &Cluster, i: usize) -> String {
-    fs::read_to_string(cluster.log_path(cluster.name(i))).unwrap_or_default()
-}
-
-/// Reads the leaders from the logs. Polling all nodes often enough would take hundreds of TLS handshakes a
-/// second.
-fn expect_one_leader_a_term(cluster: &Cluster) {
-    let mut leaders: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for i in 0..cluster.len() {
-        for line in log(cluster, i).lines() {
-            assert!(!line.contains("panicked"), "{}: {line}", cluster.name(i));
-            let Some((_, term)) = line.split_once("Became LEADER for term ") else { continue };
-            leaders.entry(term.to_owned()).or_default().insert(cluster.name(i));
-        }
-    }
-    assert!(!leaders.is_empty(), "no log names a leader");
-    assert!(leaders.values().all(|names| names.len() == 1), "two leaders in one term: {leaders:?}");
 }

@@ -252,7 +252,7 @@ async fn a_node_comes_back_through_a_crowd_of_silent_strangers() {
     // Only this node uses the port, so the test does not wait until the node answers through the crowd.
     cluster.spawn(follower);
     eventually(PATIENCE, || async {
-        let log = std::fs::read_to_string(cluster.log_path(cluster.name(follower))).unwrap_or_default();
+        let log = cluster.log(follower);
         let lives = log.matches("Store Node listening").count();
         let following = log.rsplit("Store Node listening").next().unwrap_or_default().contains("Following");
         if lives == 2 && following {

@@ -27,7 +27,7 @@ pub use etcd::Etcd;
 pub use files::{Files, Loss, Mishap, copy_dir, unpack};
 pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
-pub use observer::Observer;
+pub use observer::{Observer, expect_one_logged_leader_a_term};
 pub use peace::Peace;
 pub use program::{bellwether, client, told};
 pub use raw::Raw;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::Request;
+use super::{Cluster, Request};
 
 /// Shorter than an election (150 ms), so that no leader is missed for long.
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -48,6 +48,22 @@ impl Drop for Observer {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
+}
+
+/// Like [`Observer::expect_one_leader_a_term`], but reads the leaders from the logs of all nodes. Returns the
+/// number of terms with a leader.
+#[track_caller]
+pub fn expect_one_logged_leader_a_term(cluster: &Cluster) -> usize {
+    let mut leaders = BTreeMap::<u64, BTreeSet<&str>>::new();
+    for (i, log) in cluster.logs().iter().enumerate() {
+        for (_, term) in log.lines().filter_map(|line| line.split_once("Became LEADER for term ")) {
+            leaders.entry(term.parse().expect("a term")).or_default().insert(cluster.name(i));
+        }
+    }
+
+    assert!(!leaders.is_empty(), "no log names a leader");
+    assert!(leaders.values().all(|names| names.len() == 1), "two leaders in one term: {leaders:?}");
+    leaders.len()
 }
 
 /// Polls one node. Only its statement about itself counts, because its knowledge of the others may be old.

@@ -1,7 +1,5 @@
 //! The things that hostile clients must not change: the data, the leader, the term, and a readable log.
 
-use std::fs;
-
 use serde_json::Value;
 
 use super::Cluster;
@@ -58,6 +56,5 @@ impl Peace {
 }
 
 fn log_lines(cluster: &Cluster) -> Vec<usize> {
-    let lines = |i| fs::read_to_string(cluster.log_path(cluster.name(i))).unwrap_or_default().lines().count();
-    (0..cluster.len()).map(lines).collect()
+    cluster.logs().iter().map(|log| log.lines().count()).collect()
 }

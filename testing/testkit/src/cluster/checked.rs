@@ -126,9 +126,23 @@ impl Cluster {
         std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
     }
 
+    /// The logs of all nodes. A node's log is empty before its first start.
+    pub fn logs(&self) -> Vec<String> {
+        let log = |i| std::fs::read_to_string(self.log_path(self.name(i))).unwrap_or_default();
+        (0..self.len()).map(log).collect()
+    }
+
     /// Whether the node's log contains this text.
     pub fn told(&self, i: usize, what: &str) -> bool {
         self.log(i).contains(what)
+    }
+
+    /// Waits until the node's log contains this text.
+    #[track_caller]
+    pub fn wait_told(&self, i: usize, what: &str) -> impl Future<Output = ()> {
+        eventually(PATIENCE, move || async move {
+            if self.told(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
+        })
     }
 
     pub async fn send(&self, i: usize, request: Request) -> Result<Reply, Failure> {
