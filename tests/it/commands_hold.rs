@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, PATIENCE, client, env_number, eventually};
+use crate::support::{Cluster, PATIENCE, client, env_number, eventually, wait_count};
 
 /// The leaders that die while a watch goes on. `TEST_KILLS=10` kills more.
 const KILLS: u64 = 3;
@@ -81,11 +81,7 @@ async fn a_watch_prints_each_change_once_and_in_order_while_leaders_die() {
     });
     for _ in 0..env_number("TEST_KILLS", KILLS) {
         let goal = done.load(Ordering::Relaxed) + 10;
-        eventually(PATIENCE, || async {
-            let now = done.load(Ordering::Relaxed);
-            if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes")) }
-        })
-        .await;
+        wait_count(PATIENCE, goal, || done.load(Ordering::Relaxed)).await;
         replace_leader(&cluster).await;
     }
     writing.abort();

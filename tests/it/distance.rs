@@ -17,14 +17,6 @@ async fn eventually_writes(cluster: &Cluster, i: usize) {
     cluster.ask_until(i, Request::put("/key/a?forward=true", "1"), 200).await;
 }
 
-async fn eventually_says(cluster: &Cluster, i: usize, target: &str, text: &str) -> String {
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(i, target).await.text();
-        if reply.contains(text) { Ok(reply) } else { Err(reply) }
-    })
-    .await
-}
-
 async fn elects_and_fails_over(policy: &str, first: usize) {
     let secrets = tempfile::tempdir().expect("a directory");
     let secret = secrets.path().join("secret");
@@ -44,7 +36,7 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
         if measured && lease_has_grown { Ok(()) } else { Err(status.to_string()) }
     })
     .await;
-    eventually_says(cluster, 1, "/metrics", "bellwether_round_trip_seconds{member=\"node-3\"} 0.").await;
+    cluster.wait_text(1, "/metrics", "bellwether_round_trip_seconds{member=\"node-3\"} 0.").await;
 
     cluster.pause(first);
     cluster.wait_leader_other_than(first).await;
@@ -64,7 +56,7 @@ async fn default_settings_work_at_300_ms_with_tls_and_the_secret() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
     let Detoured { cluster, .. } = &Detoured::start(Cluster::new(3, &[]), far(320), Some(350)).await;
-    let ready = eventually_says(cluster, 1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
+    let ready = cluster.wait_text(1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
     assert!(ready.contains("the round trip between members is"), "{ready}");
     assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
     cluster.wait_told(1, "set ELECTION_TIMEOUT_MS=").await;
@@ -95,9 +87,9 @@ async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
     };
     let catching_up = async {
         net.start_node(wiped).await;
-        eventually_says(cluster, wiped, "/readyz", " s left").await;
-        eventually_says(cluster, leader, "/status", "\"secondsLeft\"").await;
-        eventually_says(cluster, wiped, "/status", "\"ready\":true").await;
+        cluster.wait_text(wiped, "/readyz", " s left").await;
+        cluster.wait_text(leader, "/status", "\"secondsLeft\"").await;
+        cluster.wait_text(wiped, "/status", "\"ready\":true").await;
     };
     tokio::select! { _ = writing => {}, () = catching_up => {} }
 
@@ -125,7 +117,7 @@ async fn a_distant_member_is_replaced_and_leads_again_under_load() {
     };
     let catching_up = async {
         net.start_node(wiped).await;
-        eventually_says(cluster, wiped, "/status", "\"role\":\"leader\"").await;
+        cluster.wait_text(wiped, "/status", "\"role\":\"leader\"").await;
     };
     tokio::select! { _ = futures::future::join_all((0..4).map(write)) => {}, () = catching_up => {} }
 }
@@ -144,8 +136,8 @@ async fn a_leader_whose_large_packets_are_lost_is_replaced() {
     cluster.put(old, "/key/large?timeout=100ms", &large).await.expect(504);
     let new = cluster.wait_leader_other_than(old).await;
     eventually_writes(cluster, new).await;
-    eventually_says(cluster, old, "/readyz", "Check the MTU").await;
+    cluster.wait_text(old, "/readyz", "Check the MTU").await;
 
     detours.iter().for_each(|detour| detour.set(Route::default()));
-    eventually_says(cluster, old, "/status", "\"role\":\"leader\"").await;
+    cluster.wait_text(old, "/status", "\"role\":\"leader\"").await;
 }

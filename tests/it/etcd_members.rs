@@ -69,11 +69,8 @@ async fn a_learner_answers_as_etcds_do_until_it_votes() {
     cluster.wait_leader().await;
     etcd.get("a").await.expect("a voter");
     let new = json!({"targetID": status.header.expect("a header").member_id.to_string()});
-    let reply = eventually(PATIENCE, || async {
-        let (status, reply) = post(&cluster, 0, "/v3/maintenance/transfer-leadership", &new).await;
-        if status == 200 { Ok(reply) } else { Err(reply.to_string()) }
-    });
-    assert_eq!(reply.await, json!({}), "etcd's reply has no header");
+    let transfer = Request::post("/v3/maintenance/transfer-leadership", new.to_string());
+    assert_eq!(cluster.ask_until(0, transfer, 200).await.json(), json!({}), "etcd's reply has no header");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,11 +97,7 @@ async fn a_learner_of_serve_reads_and_writes() {
     let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    eventually(PATIENCE, || async {
-        let why = cluster.get(1, "/readyz").await.text();
-        if why.contains("is a learner") { Ok(()) } else { Err(why) }
-    })
-    .await;
+    cluster.wait_text(1, "/readyz", "is a learner").await;
 
     assert_eq!(post(&cluster, 1, "/v3/kv/put", &json!({"key": "YQ==", "value": "MQ=="})).await.0, 200);
     assert_eq!(post(&cluster, 1, "/v3/kv/range", &json!({"key": "YQ=="})).await.1["count"], "1");

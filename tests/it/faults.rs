@@ -176,11 +176,7 @@ async fn a_follower_that_hears_nobody_disturbs_nobody() {
     let before = lab.term(leader).await;
     let [deaf, _] = lab.others(leader);
     lab.spoil_all(deaf, json!({"receive": {"cut": true}})).await;
-    eventually(PATIENCE, || async {
-        let role = cluster.status(deaf).await?["role"].clone();
-        if role == "candidate" { Ok(()) } else { Err(format!("it is {role}")) }
-    })
-    .await;
+    cluster.wait_status(deaf, |status| status["role"] == "candidate").await;
     // The node asks for votes the whole time, and the answers to it are lost.
     let asked = lab.struck(deaf, "cut").await;
     eventually(PATIENCE, || async {
@@ -203,11 +199,7 @@ async fn a_partial_cut_leaves_the_leader_in_place() {
     let before = lab.term(leader).await;
     let [apart, bridge] = lab.others(leader);
     lab.spoil(leader, apart, cut()).await;
-    eventually(PATIENCE, || async {
-        let role = cluster.status(apart).await?["role"].clone();
-        if role == "candidate" { Ok(()) } else { Err(format!("it is {role}")) }
-    })
-    .await;
+    cluster.wait_status(apart, |status| status["role"] == "candidate").await;
     for value in 0..20 {
         cluster.put(leader, "/key/a", &value.to_string()).await.expect(200);
     }

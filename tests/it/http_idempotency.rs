@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, Reply, Request, Rng, env_number, eventually, seed};
+use crate::support::{Cluster, PATIENCE, Reply, Request, Rng, env_number, seed, wait_count};
 
 /// `TEST_KILLS=50` runs longer.
 const DEFAULT_KILLS: u64 = 10;
@@ -81,11 +81,7 @@ async fn blind_retries_take_effect_once_while_leaders_are_killed() {
         .map(|client| tokio::spawn(count(cluster.clone(), Rng::new(rng.next()), client, tally.clone())))
         .collect();
     let progress = async |count: &AtomicU64, goal: u64| {
-        eventually(PATIENCE * 4, || async {
-            let now = count.load(Ordering::Relaxed);
-            if now >= goal { Ok(()) } else { Err(format!("{now} of {goal}")) }
-        })
-        .await;
+        wait_count(PATIENCE * 4, goal, || count.load(Ordering::Relaxed)).await;
     };
     for _ in 0..kills {
         progress(&tally.done, tally.done.load(Ordering::Relaxed) + CLIENTS).await;

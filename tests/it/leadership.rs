@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bellwether_check::Outcome;
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, PATIENCE, Request, Settings, Workload, eventually};
+use crate::support::{Cluster, Observer, Request, Settings, Workload};
 
 /// Limit of writes whose outcome may be unknown after a change of the leader, because they were in transit.
 const UNKNOWN_AT_HANDOVER: usize = 6;
@@ -60,12 +60,8 @@ async fn the_leadership_goes_where_it_is_asked_to_and_no_write_is_lost() {
     let to_nobody = Request::post("/v1/leader?to=nobody", "");
     assert_eq!(cluster.ask(leader, to_nobody).await.status.as_u16(), 400);
     // The request is refused as soon as the other nodes notice that the node is missing.
-    eventually(PATIENCE, || async {
-        let reply =
-            cluster.ask(leader, Request::post(format!("/v1/leader?to={}", cluster.name(other)), "")).await;
-        if reply.status.as_u16() == 503 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    let to_paused = Request::post(format!("/v1/leader?to={}", cluster.name(other)), "");
+    cluster.ask_until(leader, to_paused, 503).await;
     cluster.put(leader, "/key/a", "1").await.expect(200);
     cluster.resume(other);
     cluster.wait_equal_hashes().await;
@@ -159,11 +155,7 @@ async fn a_leader_without_followers_says_so() {
     cluster.put(leader, "/key/l", "1").await.expect(200);
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     followers.iter().for_each(|i| cluster.pause(*i));
-    eventually(PATIENCE, || async {
-        let status = cluster.status(leader).await?;
-        if status["role"] == "leader" { Err(format!("it says {status}")) } else { Ok(()) }
-    })
-    .await;
+    cluster.wait_status(leader, |status| status["role"] != "leader").await;
     let began = Instant::now();
     let refused = cluster.put(leader, "/key/l", "2").await;
     refused.expect_json(503, json!({"outcome": "not_applied"}));

@@ -170,11 +170,7 @@ async fn a_node_joins_even_if_the_first_member_in_its_list_has_no_data_yet() {
     let link = format!("/v1/lab/network/127.0.0.1-{}", cluster.port(1));
     cluster.put(0, &link, &cut().to_string()).await.expect(200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    eventually(PATIENCE, || async {
-        let status = cluster.status(1).await?;
-        if status["memberId"].is_null() { Err(status.to_string()) } else { Ok(()) }
-    })
-    .await;
+    cluster.wait_status(1, |status| !status["memberId"].is_null()).await;
     let mut env = cluster.env_alone(2);
     env.push(("JOIN".to_owned(), format!("{},{}", cluster.url(1), cluster.url(0))));
     cluster.start_with(2, &env).await;
@@ -212,15 +208,8 @@ async fn a_removed_member_stays_out() {
     let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
     // The member is removed while it is down, so that no node can tell it.
     cluster.kill9(gone);
-    eventually(PATIENCE, || async {
-        // Only one of the two remaining voters would answer, which is not a majority.
-        let path = format!("/v1/members/{}", cluster.name(other));
-        match cluster.delete(leader, &path).await {
-            reply if reply.status == 409 => Ok(()),
-            reply => Err(reply.text()),
-        }
-    })
-    .await;
+    // Only one of the two remaining voters would answer, which is not a majority.
+    cluster.ask_until(leader, Request::delete(format!("/v1/members/{}", cluster.name(other))), 409).await;
     cluster.delete(other, &format!("/v1/members/{}", cluster.name(gone))).await.expect(200);
     for _ in 0..2 {
         cluster.spawn(gone);
@@ -260,11 +249,7 @@ async fn etcds_clients_change_the_membership() {
 
     // The node takes the place that was prepared for it, and stays a learner.
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    eventually(PATIENCE, || async {
-        let ready = cluster.get(1, "/readyz").await.text();
-        if ready.contains("member promote node-2") { Ok(()) } else { Err(ready) }
-    })
-    .await;
+    cluster.wait_text(1, "/readyz", "member promote node-2").await;
     eventually(PATIENCE, || {
         let mut client = client.clone();
         async move { client.member_promote(promote()).await.map(drop).map_err(|why| why.to_string()) }

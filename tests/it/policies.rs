@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, cut, env_number, eventually,
-    expect_one_logged_leader_a_term,
+    expect_one_logged_leader_a_term, wait_count,
 };
 
 /// Limit of elections that a fault may cause in addition to the first one.
@@ -175,11 +175,7 @@ impl Writers {
 
     /// Waits until writes are accepted again.
     async fn wait_progress(&self) {
-        let goal = self.count() + 20;
-        eventually(PATIENCE, || async {
-            if self.count() >= goal { Ok(()) } else { Err("no writes are accepted".to_owned()) }
-        })
-        .await;
+        wait_count(PATIENCE, self.count() + 20, || self.count()).await;
     }
 
     /// The longest time without an accepted write after `since`.

@@ -197,11 +197,7 @@ async fn a_node_without_a_leader_stops_while_requests_still_wait_for_one() {
     // The calls of etcd's API wait for a leader.
     let waiting = cluster.send(0, Request::post("/v3/kv/put", r#"{"key": "YQ=="}"#).timeout(PATIENCE));
     let stopping = async {
-        eventually(PATIENCE, || async {
-            let busy = cluster.get(0, "/metrics").await.text().contains("requests_inflight 1\n");
-            if busy { Ok(()) } else { Err("the request has not arrived".to_owned()) }
-        })
-        .await;
+        cluster.wait_text(0, "/metrics", "requests_inflight 1\n").await;
         cluster.stop(0).await;
     };
     // The client may get a reply or not. In both cases, the outcome is unknown.

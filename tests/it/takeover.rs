@@ -126,11 +126,7 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     let old_port = silent.local_addr().expect("bound").port();
     move_members(&cluster, &[cluster.port(0), old_port, cluster.port(2)]);
     start(&cluster, 2).await;
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(2, "/readyz").await;
-        if reply.text().contains("a majority of etcd's members") { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.wait_text(2, "/readyz", "a majority of etcd's members").await;
     start(&cluster, 0).await;
     // The node logs this when a majority has agreed.
     cluster.wait_told(0, "Starting again").await;

@@ -27,13 +27,11 @@ fn write_as_usual(cluster: &Cluster) {
 /// Waits until all running nodes know that all members read the newest format, and use this one.
 async fn uses_format(cluster: &Cluster, in_use: u32) {
     let expected = json!({"inUse": in_use, "readByAll": 5, "newest": 5, "rollbackPossible": in_use < 5});
+    let is_right = |status: &serde_json::Value| {
+        status["logFormat"] == expected && status["idempotencyKeys"] == (in_use == 5)
+    };
     for i in (0..cluster.len()).filter(|i| cluster.runs(*i)) {
-        eventually(PATIENCE, || async {
-            let status = cluster.status(i).await?;
-            let is_right = status["logFormat"] == expected && status["idempotencyKeys"] == (in_use == 5);
-            if is_right { Ok(()) } else { Err(status.to_string()) }
-        })
-        .await;
+        cluster.wait_status(i, is_right).await;
     }
 }
 

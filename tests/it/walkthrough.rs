@@ -19,12 +19,7 @@ async fn chapters_cluster() -> Cluster {
 }
 
 async fn status_is(cluster: &Cluster, i: usize, role: &str, leader: &str) {
-    eventually(PATIENCE, || async {
-        let status = cluster.status(i).await?;
-        let as_told = status["role"] == role && status["leaderId"] == leader;
-        if as_told { Ok(()) } else { Err(format!("{} says {status}", cluster.name(i))) }
-    })
-    .await;
+    cluster.wait_status(i, |status| status["role"] == role && status["leaderId"] == leader).await;
 }
 
 async fn value_is(cluster: &Cluster, i: usize, key: &str, value: serde_json::Value) {
@@ -113,7 +108,7 @@ async fn exercise_1() {
     value_is(&cluster, 1, "kept", json!(2)).await;
     cluster.kill9(0);
 
-    status_is_not_leader(&cluster, 1).await;
+    cluster.wait_status(1, |status| status["role"] != "leader" && status["leaderId"].is_null()).await;
     let began = Instant::now();
     let refused = cluster.put(1, "/key/kept", "3").await.expect(503);
     assert!(began.elapsed() < EARLY, "refused only after {:?}", began.elapsed());
@@ -133,13 +128,4 @@ async fn exercise_1() {
     cluster.start(0).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/kept", "4").await.expect(200);
-}
-
-async fn status_is_not_leader(cluster: &Cluster, i: usize) {
-    eventually(PATIENCE, || async {
-        let status = cluster.status(i).await?;
-        let alone = status["role"] != "leader" && status["leaderId"].is_null();
-        if alone { Ok(()) } else { Err(format!("without a majority it says {status}")) }
-    })
-    .await;
 }

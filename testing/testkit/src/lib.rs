@@ -77,6 +77,18 @@ where
     }
 }
 
+/// Waits until a growing count, such as that of acknowledged writes, has reached `goal`.
+#[track_caller]
+pub fn wait_count<T>(deadline: Duration, goal: T, count: impl Fn() -> T) -> impl Future<Output = ()>
+where
+    T: PartialOrd + std::fmt::Display,
+{
+    eventually(deadline, move || {
+        let now = count();
+        std::future::ready(if now >= goal { Ok(()) } else { Err(format!("the count is {now} of {goal}")) })
+    })
+}
+
 /// A path in the directory of the programs that cargo built. Tests and examples run from a directory below it.
 pub fn built(path: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().context("where this program is")?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, check};
 use tokio::task::JoinHandle;
 
-use crate::{Cluster, Failure, PATIENCE, Reply, Request, Rng, eventually};
+use crate::{Cluster, Failure, PATIENCE, Reply, Request, Rng, eventually, wait_count};
 
 /// The number of keys in use at one time. There are few, so that clients compete for them.
 pub const KEYS_AT_ONCE: u64 = 4;
@@ -105,12 +105,7 @@ impl Workload {
 
     /// Waits for this many further acknowledged writes, which shows that the cluster serves clients.
     pub async fn wait_progress(&self, writes: u64) {
-        let goal = self.acknowledged() + writes;
-        eventually(PATIENCE, || async {
-            let now = self.acknowledged();
-            if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes acknowledged")) }
-        })
-        .await;
+        wait_count(PATIENCE, self.acknowledged() + writes, || self.acknowledged()).await;
     }
 
     /// Stops the clients, reads every key again, and checks the whole history.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Watch, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Watch, wait_count};
 
 /// The number of writes between two kills.
 const WRITES: i64 = 60;
@@ -127,11 +127,7 @@ async fn write(cluster: Arc<Cluster>, written: Arc<AtomicI64>, stop: Arc<AtomicB
 
 async fn until_written(written: &AtomicI64, more: i64) {
     let goal = written.load(Ordering::Relaxed) + more;
-    eventually(PATIENCE * 2, async || {
-        let written = written.load(Ordering::Relaxed);
-        if written >= goal { Ok(()) } else { Err(format!("{written} of {goal} writes")) }
-    })
-    .await;
+    wait_count(PATIENCE * 2, goal, || written.load(Ordering::Relaxed)).await;
 }
 
 /// The current revision of the whole cluster, after all writers have stopped.

@@ -11,9 +11,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{
-    Certs, Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, eventually, id,
-};
+use crate::support::{Certs, Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, id};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -342,12 +340,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
     let mut env = cluster.env_of(2);
     env.push(("CLUSTER_SECRET_FILE".to_owned(), other.display().to_string()));
     cluster.start_with(2, &env).await;
-    eventually(PATIENCE, || async {
-        let status = cluster.status(2).await?;
-        let why = status["notReady"].as_str().unwrap_or_default().to_owned();
-        if why.is_empty() { Err(format!("it is ready: {status}")) } else { Ok(()) }
-    })
-    .await;
+    cluster.wait_status(2, |status| status["notReady"].as_str().is_some_and(|why| !why.is_empty())).await;
     cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
 }
 

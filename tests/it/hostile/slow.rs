@@ -290,14 +290,7 @@ async fn connections_leave_the_log_the_files_it_needs() {
     let value = json!("v".repeat(10_000)).to_string();
     for n in 0..100 {
         // The crowd is cut off after ten seconds of silence. Until then, clients get a 503.
-        eventually(PATIENCE, || async {
-            let put = Request::put(format!("/key/{n}"), value.clone());
-            match cluster.send(0, put).await {
-                Ok(reply) if reply.status == 200 => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        })
-        .await;
+        cluster.send_until(0, Request::put(format!("/key/{n}"), value.clone()), 200).await;
     }
     assert!(cluster.runs(0), "the node ended");
     drop(crowd);

@@ -20,7 +20,7 @@ use serde_json::Value;
 
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
-    eventually, free_ports,
+    eventually, free_ports, wait_count,
 };
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;

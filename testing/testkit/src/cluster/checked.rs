@@ -174,6 +174,15 @@ impl Cluster {
         })
     }
 
+    /// Repeats a GET until the reply contains this text, and returns the reply's whole text.
+    #[track_caller]
+    pub fn wait_text(&self, i: usize, target: &str, text: &str) -> impl Future<Output = String> {
+        eventually(PATIENCE, move || async move {
+            let reply = self.get(i, target).await.text();
+            if reply.contains(text) { Ok(reply) } else { Err(reply) }
+        })
+    }
+
     pub async fn get(&self, i: usize, target: &str) -> Reply {
         self.ask(i, Request::get(target)).await
     }
@@ -194,6 +203,15 @@ impl Cluster {
         let request = Request::get("/status").timeout(Duration::from_secs(2));
         let reply = self.send(i, request).await.map_err(|e| e.to_string())?;
         serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
+    }
+
+    /// Waits until the node answers with a status that meets this condition.
+    #[track_caller]
+    pub fn wait_status(&self, i: usize, holds: impl Fn(&Value) -> bool + Copy) -> impl Future<Output = ()> {
+        eventually(PATIENCE, move || async move {
+            let status = self.status(i).await?;
+            if holds(&status) { Ok(()) } else { Err(format!("{} says {status}", self.name(i))) }
+        })
     }
 
     /// The Raft term of a node, which must answer.
