@@ -46,8 +46,7 @@ async fn a_new_cluster_of_another_size_goes_on_with_a_backup() {
     let restore = ["snapshot", "restore", &file, "--data-dir", &data, "--port", &port, "--node-id", &name];
     assert!(done(&restore).contains("history begins at"));
     assert!(!bellwether(&restore).status.success(), "what is there is not overwritten");
-    new.start_with(0, &new.env_alone(0)).await;
-    new.wait_leader().await;
+    new.start_alone(0).await;
     new.get(0, "/key/a").await.expect_json(200, json!({"key": "a", "value": "before"}));
     let seen = before["revision"].as_u64().expect("a revision");
     let changes = new.get(0, &format!("/v1/changes?since={seen}")).await;
@@ -268,8 +267,7 @@ async fn an_interrupted_restore_becomes_no_empty_cluster() {
     assert!(!served.status.success() && told.contains("was interrupted"), "{told}");
 
     assert!(done(&restore).contains("history begins at"), "a second try begins again");
-    new.start_with(0, &new.env_alone(0)).await;
-    new.wait_leader().await;
+    new.start_alone(0).await;
     assert_eq!(new.get(0, "/key/39").await.expect(200).json()["key"], "39");
 }
 
@@ -353,8 +351,7 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     assert!(applied.status.success(), "{applied:?}");
     let after = dirs.each_ref().map(|dir| state_of(Path::new(dir)));
     assert_eq!(after, before, "the old directories are as they were");
-    new.start_with(0, &new.env_alone(0)).await;
-    new.wait_leader().await;
+    new.start_alone(0).await;
     let keys = new.get(0, "/v1/keys?limit=100").await.expect(200).json();
     assert_eq!(keys["count"], 50);
     // An old node that starts again finds a cluster that is not its own.

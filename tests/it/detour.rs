@@ -1,6 +1,6 @@
 //! An address that leads to another node for a while, as when a host's address is given away.
 
-use crate::support::{Cluster, Detoured, Request, Route};
+use crate::support::{Cluster, Detoured, Request, Route, others};
 
 /// The other node refuses and keeps the connections open.
 #[tokio::test(flavor = "multi_thread")]
@@ -8,7 +8,7 @@ async fn a_connection_to_the_wrong_member_is_given_up() {
     let Detoured { cluster, detours, .. } =
         Detoured::start(Cluster::new(3, &[]), Route::default(), Some(1000)).await;
     let leader = cluster.wait_leader().await;
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [follower, other] = others(leader);
     let detour = &detours[follower];
     cluster.put(leader, "/key/before?ack=all", "1").await.expect(200);
 

@@ -169,8 +169,7 @@ async fn an_identity_from_before_the_cluster_deletes_nothing() {
     cluster.start(0).await;
     cluster.kill9(0);
     let older = Files::read(&cluster.data_dir(0));
-    cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_leader().await;
+    cluster.start_alone(0).await;
     put_keys(&cluster, 0..1).await;
     cluster.kill9(0);
 

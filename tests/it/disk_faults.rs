@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, eventually};
+use crate::support::{Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, eventually, others};
 
 /// The size has room for the table, a few segments of the log, and the reserve.
 const DISK_BYTES: u64 = 32 << 20;
@@ -235,8 +235,7 @@ async fn full_to_the_end(leads: bool) {
     expect_failed(&cluster, victim, "No space left").await;
     // A start on a full disk fails with the same clear error.
     assert_eq!(cluster.try_start(victim).await, Err(Some(1)));
-    let others = [(victim + 1) % 3, (victim + 2) % 3];
-    cluster.wait_leader_among(&others).await;
+    cluster.wait_leader_among(&others(victim)).await;
     workload.wait_progress(50).await;
     disks[victim].make_room();
     cluster.start(victim).await;
@@ -289,7 +288,7 @@ async fn a_disk_that_fails_ends_its_node_and_loses_nothing() {
             println!("{fault} of {path} at {} (leads: {leads})", cluster.name(victim));
             lab.fail_disk(victim, fault, path).await;
             expect_failed(cluster, victim, why).await;
-            cluster.wait_leader_among(&lab.others(victim)).await;
+            cluster.wait_leader_among(&others(victim)).await;
             workload.wait_progress(20).await;
             let _ = fs::remove_file(cluster.log_path(cluster.name(victim)));
             cluster.start(victim).await;
@@ -359,7 +358,7 @@ async fn slow_disks_elect_a_leader_again() {
         wait_written(0).await;
         let leader = cluster.wait_leader().await;
         cluster.kill9(leader);
-        let next = cluster.wait_leader_among(&lab.others(leader)).await;
+        let next = cluster.wait_leader_among(&others(leader)).await;
         wait_written(next).await;
     }
 }
@@ -396,7 +395,7 @@ async fn a_leader_whose_disk_hangs_hands_over() {
         // The write stays unanswered, and makes the node notice its disk.
         let unanswered = cluster.put(old, "/key/a?timeout=10ms", "2").await;
         assert_eq!(unanswered.status, 504, "{}", unanswered.text());
-        let new = cluster.wait_leader_among(&lab.others(old)).await;
+        let new = cluster.wait_leader_among(&others(old)).await;
         eventually_answers(cluster, new, "/key/a", 200).await;
         let ready = cluster.ask_until(old, Request::get("/readyz"), 503).await.text();
         assert!(ready.contains("disk does not finish its writes"), "{policy}: {ready}");

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Certs, Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, Session, alone, as_user, bellwether,
-    cut, eventually, others, slow, told,
+    Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, Session, alone, as_user, bellwether, cut,
+    eventually, others, slow, told,
 };
 
 /// The time in which a finding must follow its cause.
@@ -287,9 +287,7 @@ async fn low_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiring_certificate() {
-    let cluster = Cluster::new(3, &[LAB]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Cluster::started_with_tls(3, &[LAB]).await;
     let ca = format!("--cacert={}", cluster.certs().path("ca.crt").display());
     // The certificates are valid for a year.
     for (days, severity) in [(345, "warning"), (362, "serious")] {
@@ -369,8 +367,7 @@ async fn distance_is_explained_but_not_serious() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_is_needed_and_works_without_a_quorum() {
-    let cluster = Cluster::new(3, &[]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
+    let cluster = Cluster::started_with_tls(3, &[]).await;
     let leader = cluster.wait_leader().await;
     for (path, body) in [
         ("user/add", json!({"name": "root", "password": "root"})),

@@ -15,8 +15,7 @@ async fn post(cluster: &Cluster, i: usize, path: &str, body: &Value) -> (u16, Va
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_answers_as_etcds_do_until_it_votes() {
     let cluster = Cluster::new(2, &[("STRICT_LEARNER", "true")]);
-    cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_leader().await;
+    cluster.start_alone(0).await;
     cluster.put(0, "/key/a", "1").await.expect(200);
     let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
@@ -92,8 +91,7 @@ async fn a_member_without_the_clusters_data_reports_no_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_of_serve_reads_and_writes() {
     let cluster = Cluster::new(2, &[]);
-    cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_leader().await;
+    cluster.start_alone(0).await;
     let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, Settings, Workload, cut, eventually, slow,
+    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, Settings, Workload, cut, eventually, others, slow,
 };
 
 /// Far longer than any of these tests waits.
@@ -26,7 +26,7 @@ async fn write_then_lose_the_leader(ack: &str, delay_ms: u64) -> (u16, Value) {
     let written = cluster.put(leader, &format!("/key/a?ack={ack}&timeout=1s"), "1").await;
     lab.expect_struck(leader, "delayed").await;
     cluster.kill9(leader);
-    let new = cluster.wait_leader_among(&lab.others(leader)).await;
+    let new = cluster.wait_leader_among(&others(leader)).await;
     let read = cluster.get(new, "/key/a?consistency=linearizable").await;
     // The old leader must adopt the history of the others, whatever was lost.
     cluster.start(leader).await;
@@ -74,7 +74,7 @@ async fn a_delayed_follower_shows_the_past_to_local_reads_only() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
-    let [late, _] = lab.others(leader);
+    let [late, _] = others(leader);
     let old = cluster.put(leader, "/key/a?ack=all", "\"old\"").await.expect(200);
     let caught_up = format!("/key/a?min_revision={}", old.json()["revision"]);
     cluster.get(late, &caught_up).await.expect_json(200, json!({"value": "old"}));
@@ -112,7 +112,7 @@ async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
     let workload = Workload::start(cluster, Settings { seed: 3, clients: 6 });
     workload.wait_progress(100).await;
     let old = cluster.wait_leader().await;
-    let majority = lab.others(old);
+    let majority = others(old);
     let before = lab.term(old).await;
     cluster.put(old, "/key/a", "\"before\"").await.expect(200);
     lab.spoil_all(old, cut()).await;
@@ -155,7 +155,7 @@ async fn one_way_at_the_leader(rules: Value) {
     let old = cluster.wait_leader().await;
     let before = lab.term(old).await;
     lab.spoil_all(old, rules).await;
-    cluster.wait_leader_among(&lab.others(old)).await;
+    cluster.wait_leader_among(&others(old)).await;
     // The progress is slow, because requests to the old leader wait for their timeout.
     workload.wait_progress(10).await;
     lab.expect_struck(old, "cut").await;
@@ -174,7 +174,7 @@ async fn a_follower_that_hears_nobody_disturbs_nobody() {
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let before = lab.term(leader).await;
-    let [deaf, _] = lab.others(leader);
+    let [deaf, _] = others(leader);
     lab.spoil_all(deaf, json!({"receive": {"cut": true}})).await;
     cluster.wait_status(deaf, |status| status["role"] == "candidate").await;
     // The node asks for votes the whole time, and the answers to it are lost.
@@ -197,7 +197,7 @@ async fn a_partial_cut_leaves_the_leader_in_place() {
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let before = lab.term(leader).await;
-    let [apart, bridge] = lab.others(leader);
+    let [apart, bridge] = others(leader);
     lab.spoil(leader, apart, cut()).await;
     cluster.wait_status(apart, |status| status["role"] == "candidate").await;
     for value in 0..20 {
@@ -218,7 +218,7 @@ async fn messages_lost_doubled_and_out_of_order_change_no_outcome() {
     // A lost replication message is noticed a second later.
     let bad = json!({"loss": 0.005, "duplicate": 0.2, "reorder": 0.1});
     for at in 0..3 {
-        for peer in lab.others(at) {
+        for peer in others(at) {
             lab.spoil(at, peer, json!({"send": bad, "seed": at * 10 + peer})).await;
         }
     }
@@ -240,9 +240,9 @@ async fn cut_off_past_the_log(rules: Value) {
     let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
-    let [behind, _] = lab.others(leader);
+    let [behind, _] = others(leader);
     lab.spoil_all(behind, rules).await;
-    let told = |what| lab.others(behind).iter().any(|other| cluster.told(*other, what));
+    let told = |what| others(behind).iter().any(|other| cluster.told(*other, what));
     // Many writes, whichever node leads. A busy machine may be slow, or elect a new leader.
     eventually(PATIENCE * 3, || async {
         cluster.put(leader, "/key/a?forward=true", "1").await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bellwether_check::Outcome;
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, Request, Settings, Workload};
+use crate::support::{Cluster, Observer, Request, Settings, Workload, others};
 
 /// Limit of writes whose outcome may be unknown after a change of the leader, because they were in transit.
 const UNKNOWN_AT_HANDOVER: usize = 6;
@@ -110,9 +110,8 @@ async fn a_leader_that_sleeps_under_load_loses_nothing() {
     workload.wait_progress(100).await;
     let old = cluster.wait_leader().await;
     cluster.pause(old);
-    let others = [(old + 1) % 3, (old + 2) % 3];
     let asleep = Instant::now();
-    let new = cluster.wait_leader_among(&others).await;
+    let new = cluster.wait_leader_among(&others(old)).await;
     // By now, all clients of the workload may be waiting for the paused node.
     cluster.put(new, "/key/meanwhile", "1").await.expect(200);
     // The test needs a pause of this length.
@@ -153,7 +152,7 @@ async fn a_leader_without_followers_says_so() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/l", "1").await.expect(200);
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let followers = others(leader);
     followers.iter().for_each(|i| cluster.pause(*i));
     cluster.wait_status(leader, |status| status["role"] != "leader").await;
     let began = Instant::now();

@@ -11,13 +11,8 @@ use serde_json::json;
 use tonic::{Code, Request as Grpc};
 
 use crate::support::{
-    Cluster, Observer, PATIENCE, Request, Rng, Settings, Workload, cut, env_number, eventually, seed,
+    Cluster, Observer, PATIENCE, Request, Rng, Settings, Workload, cut, env_number, eventually, others, seed,
 };
-
-async fn start_alone(cluster: &Cluster, i: usize) {
-    cluster.start_with(i, &cluster.env_alone(i)).await;
-    cluster.wait_leader().await;
-}
 
 async fn join(cluster: &Cluster, i: usize, member: usize) {
     cluster.start_with(i, &cluster.env_to_join(i, member)).await;
@@ -40,7 +35,7 @@ async fn expect_removed(cluster: &Cluster, i: usize) {
 async fn a_cluster_grows_and_shrinks_while_clients_write() {
     let cluster = Arc::new(Cluster::new(5, &[]));
     let observer = Observer::start(&cluster.ports());
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     let workload = Workload::start(&cluster, Settings { seed: 5, clients: 6 });
     for i in 1..5 {
         workload.wait_progress(20).await;
@@ -72,7 +67,7 @@ async fn nothing_is_lost_when_a_cluster_grows_and_shrinks_and_nodes_are_killed()
         "reproduce: TEST_SEED={seed} cargo test --test it when_a_cluster_grows_and_shrinks -- --ignored"
     );
     let (observer, mut rng) = (Observer::start(&cluster.ports()), Rng::new(seed));
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     let workload = Workload::start(&cluster, Settings { seed, clients: 6 });
     let (mut inside, mut outside) = (vec![0], vec![1, 2, 3, 4]);
     loop {
@@ -131,7 +126,7 @@ async fn wait_accepted(cluster: &Cluster, i: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_follows_a_leader_that_joined_meanwhile() {
     let cluster = Cluster::new(4, &[]);
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     join(&cluster, 1, 0).await;
     join(&cluster, 2, 0).await;
     cluster.kill9(2);
@@ -147,7 +142,7 @@ async fn a_member_that_was_down_follows_a_leader_that_joined_meanwhile() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_is_filled_after_a_restart() {
     let cluster = Cluster::new(3, &[]);
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     add(&cluster, 1, 0).await;
     cluster.ask(0, Request::post(format!("/v1/leader?to={}", cluster.name(1)), "")).await.expect(200);
     assert_eq!(cluster.wait_leader_among(&[0, 1]).await, 1);
@@ -164,7 +159,7 @@ async fn a_new_node_is_filled_after_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_even_if_the_first_member_in_its_list_has_no_data_yet() {
     let cluster = Cluster::new(3, &[("LAB", "true")]);
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     cluster.ask(0, Request::post(format!("/v1/members?url={}", cluster.url(1)), "")).await.expect(200);
     // Until its first start, a member is named after its address.
     let link = format!("/v1/lab/network/127.0.0.1-{}", cluster.port(1));
@@ -183,7 +178,7 @@ async fn a_node_joins_even_if_the_first_member_in_its_list_has_no_data_yet() {
 #[ignore = "long: .ci/run long"]
 async fn every_member_is_replaced_and_nobody_notices() {
     let cluster = Arc::new(Cluster::new(6, &[]));
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     join(&cluster, 1, 0).await;
     join(&cluster, 2, 0).await;
     let workload = Workload::start(&cluster, Settings { seed: 6, clients: 6 });
@@ -205,7 +200,7 @@ async fn every_member_is_replaced_and_nobody_notices() {
 async fn a_removed_member_stays_out() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
-    let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [gone, other] = others(leader);
     // The member is removed while it is down, so that no node can tell it.
     cluster.kill9(gone);
     // Only one of the two remaining voters would answer, which is not a majority.
@@ -224,7 +219,7 @@ async fn a_removed_member_stays_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn etcds_clients_change_the_membership() {
     let cluster = Cluster::new(3, &[("MAX_LEARNERS", "1")]);
-    start_alone(&cluster, 0).await;
+    cluster.start_alone(0).await;
     let mut client = ClusterClient::connect(cluster.url(0)).await.expect("connects");
     let add = |i: usize, is_learner| MemberAddRequest { peer_ur_ls: vec![cluster.url(i)], is_learner };
     let added = client.member_add(Grpc::new(add(1, true))).await.expect("added").into_inner();

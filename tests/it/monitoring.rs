@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 
-use crate::support::{Certs, Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, PATIENCE, Request, eventually};
 
 const FILES: [&str; 2] = [
     include_str!("../../packaging/monitoring/alerts.yml"),
@@ -19,8 +19,7 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists() {
     let names: Vec<&str> = words.filter(is_metric).collect();
     assert!(names.len() > 30, "{names:?}");
 
-    let cluster = Cluster::new(3, &[("MAX_INFLIGHT_REQUESTS", "1")]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
+    let cluster = Cluster::started_with_tls(3, &[("MAX_INFLIGHT_REQUESTS", "1")]).await;
     cluster.get(cluster.wait_leader().await, "/v1/snapshot").await.expect(200);
     eventually(PATIENCE, || async {
         let mut shown = String::new();

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, PATIENCE, eventually, id};
+use crate::support::{Cluster, PATIENCE, eventually, id, others};
 
 /// Waits until every node reports exactly these addresses.
 async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
@@ -167,7 +167,7 @@ async fn call(cluster: &Cluster, i: usize) -> PeerClient<Channel> {
 async fn a_stranger_moves_nobody() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
-    let (member, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let [member, other] = others(leader);
     let status = cluster.status(leader).await.expect("answers");
     let from = id(&cluster.status(member).await.expect("answers"), "memberId");
     let hello = call(&cluster, member).await.hello(pb::HelloRequest::default()).await.expect("an answer");

@@ -4,7 +4,7 @@
 use bellwether::env::net::MEMBER_PREFACE;
 use serde_json::Value;
 
-use crate::support::{Certs, Cluster, PATIENCE, Raw, Up, eventually};
+use crate::support::{Certs, Cluster, PATIENCE, Raw, Up, eventually, others};
 
 /// The number of lines of `text` that contain `what`.
 fn count(text: &str, what: &str) -> usize {
@@ -62,7 +62,7 @@ async fn who_is_lost_and_who_is_back_is_told_once() {
         cluster.told(leader, r#""target":"bellwether::serve""#)
             && !cluster.told(leader, r#""target":"bellwether_"#)
     );
-    let [one, other] = [(leader + 1) % 3, (leader + 2) % 3];
+    let [one, other] = others(leader);
     let log = |i: usize| cluster.log(i);
     let tells = |i: usize, what: String| {
         let log = &log;

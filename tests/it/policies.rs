@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, cut, env_number, eventually,
-    expect_one_logged_leader_a_term, wait_count,
+    expect_one_logged_leader_a_term, others, wait_count,
 };
 
 /// Limit of elections that a fault may cause in addition to the first one.
@@ -70,7 +70,7 @@ async fn replaced_and_back(lab: &Lab, workload: &Workload, policy: &str, fault: 
     let old = settle(cluster, policy).await;
     let before = lab.term(old).await;
     fault.strike(lab, old).await;
-    let new = cluster.wait_leader_among(&lab.others(old)).await;
+    let new = cluster.wait_leader_among(&others(old)).await;
     let elected = lab.term(new).await;
     println!(
         "{policy}: {} {fault:?}, {} leads, term {before} to {elected}",

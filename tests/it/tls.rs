@@ -21,8 +21,7 @@ const PROTOCOLS: [&str; 2] = ["http/1.1", "h2"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_speaks_tls_does_what_every_cluster_does() {
-    let cluster = Cluster::new(3, &[]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
+    let cluster = Cluster::started_with_tls(3, &[]).await;
     let leader = cluster.wait_leader().await;
     let written = cluster.put((leader + 1) % 3, "/key/a?forward=true", "1").await.expect(200).json();
     assert_eq!(written["leaderId"], cluster.name(leader));
@@ -244,9 +243,7 @@ async fn wait_reloaded(cluster: &Cluster, times: usize) {
 /// Clients on new and on existing connections must not notice the change.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_under_load() {
-    let cluster = Arc::new(Cluster::new(3, &[]).with_tls(Certs::make(), None));
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Arc::new(Cluster::started_with_tls(3, &[]).await);
     let (done, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let clients: Vec<_> = (0..6)
         .map(|client| {
@@ -331,9 +328,7 @@ async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsi
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_has_an_unknown_outcome_when_members_get_a_new_ca() {
     let _alone = alone().await;
-    let cluster = Arc::new(Cluster::new(3, &[PATIENT]).with_tls(Certs::make(), None));
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Arc::new(Cluster::started_with_tls(3, &[PATIENT]).await);
     let writers = Writers::start(&cluster);
     let read = |certs: &Certs, file: &str| fs::read_to_string(certs.path(file)).expect("a certificate");
     for round in 0..3 {

@@ -9,7 +9,9 @@ use serde_json::json;
 use super::{CLIENTS, repeat};
 use crate::disk_faults::{self, SmallDisk};
 use crate::put_back::{keep_copy, put_back};
-use crate::support::{Cluster, Lab, Observer, PATIENCE, Rng, Settings, Workload, cut, eventually, slow};
+use crate::support::{
+    Cluster, Lab, Observer, PATIENCE, Rng, Settings, Workload, cut, eventually, others, slow,
+};
 
 const ROUNDS_AN_EPISODE: usize = 4;
 /// The number of writes that must succeed between two faults, so that every round tests something.
@@ -185,7 +187,7 @@ impl Episode {
 
     async fn partition(&mut self) {
         let victim = self.victim().await;
-        let others = self.lab.others(victim);
+        let peers = others(victim);
         let rules = match self.rng.below(4) {
             0 => json!({"send": {"cut": true}}),
             1 => json!({"receive": {"cut": true}}),
@@ -194,7 +196,7 @@ impl Episode {
         };
         // Cuts one link, or both, which separates the node from all others.
         let links = 1 + self.rng.below(2);
-        for peer in &others[..links] {
+        for peer in &peers[..links] {
             self.lab.spoil(victim, *peer, rules.clone()).await;
         }
         self.serves().await;
@@ -206,7 +208,7 @@ impl Episode {
     async fn put_back(&mut self) {
         let cluster = self.cluster();
         let victim = self.victim().await;
-        let [witness, other] = self.lab.others(victim);
+        let [witness, other] = others(victim);
         cluster.term(victim);
         cluster.wait_exit(victim).await;
         let copy = keep_copy(&cluster, victim);
@@ -264,7 +266,7 @@ impl Episode {
     async fn replace_member(&mut self) {
         let cluster = self.cluster();
         let victim = self.victim().await;
-        let [first, second] = self.lab.others(victim);
+        let [first, second] = others(victim);
         // The leader refuses as long as the others have not answered it.
         eventually(PATIENCE, || async {
             let reply = cluster.delete(first, &format!("/v1/members/{}", cluster.name(victim))).await;

@@ -109,8 +109,7 @@ fn choose_strikes(rng: &mut Rng, nodes: &[usize]) -> Vec<Strike> {
 impl Episode {
     async fn begin(seed: u64) -> Self {
         let cluster = Cluster::new(NODES, &SETTINGS).with_tls(Certs::for_nodes(NODES), None);
-        cluster.start_with(0, &cluster.env_alone(0)).await;
-        cluster.wait_leader().await;
+        cluster.start_alone(0).await;
         let cluster = Arc::new(cluster);
         let workload = Workload::start(&cluster, Settings { seed, clients: CLIENTS });
         Self { cluster, workload, rng: Rng::new(seed), members: vec![0], spare: (1..NODES).collect() }

@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Certs, Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, id};
+use crate::support::{Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, id};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -347,9 +347,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
 /// The stolen key of one member gives the rights of that member only, and not those of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_s_certificate_speaks_for_that_member_alone() {
-    let cluster = Cluster::new(3, &[]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Cluster::started_with_tls(3, &[]).await;
     let peace = Peace::of(&cluster).await;
     let run = |starts| Some(pb::Run { starts, nonce: 1 });
     let asked = cluster.status(0).await.expect("answers");

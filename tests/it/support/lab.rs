@@ -56,10 +56,6 @@ impl Lab {
         self.cluster.current_term(i).await
     }
 
-    pub fn others(&self, one: usize) -> [usize; 2] {
-        others(one)
-    }
-
     /// Expects a healthy cluster: one leader on which all nodes agree, equal states, and successful writes.
     pub async fn expect_whole(&self) {
         let leader = self.cluster.wait_leader().await;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Cluster;
 use crate::process::{Process, tail};
-use crate::{Failure, PATIENCE, Reply, Request, eventually};
+use crate::{Certs, Failure, PATIENCE, Reply, Request, eventually};
 
 impl Cluster {
     /// Starts a cluster, and waits until all nodes know the leader.
@@ -19,6 +19,20 @@ impl Cluster {
         cluster.start_all().await;
         cluster.wait_leader().await;
         cluster
+    }
+
+    /// Like [`Cluster::started`], with TLS and new certificates.
+    pub async fn started_with_tls(size: usize, env: &[(&str, &str)]) -> Self {
+        let cluster = Self::new(size, env).with_tls(Certs::make(), None);
+        cluster.start_all().await;
+        cluster.wait_leader().await;
+        cluster
+    }
+
+    /// Starts a node without peers, and waits until it leads its own cluster.
+    pub async fn start_alone(&self, i: usize) {
+        self.start_with(i, &self.env_alone(i)).await;
+        self.wait_leader().await;
     }
 
     pub async fn start_all(&self) {
