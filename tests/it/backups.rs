@@ -11,15 +11,8 @@ use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Detour, PATIENCE, Request, Rng, Settings, Workload, bellwether, eventually, seed,
+    Cluster, Detour, PATIENCE, Request, Rng, Settings, Workload, bellwether, done, eventually, seed,
 };
-
-fn done(arguments: &[&str]) -> String {
-    let output = bellwether(arguments);
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
-    text(&output.stdout)
-}
 
 fn path(dir: &Path, file: &str) -> String {
     dir.join(file).to_str().expect("utf-8").to_owned()

@@ -9,9 +9,9 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use crate::support::{Cluster, PATIENCE, Request, eventually, free_ports};
+use crate::support::{Cluster, PATIENCE, Request, child, eventually, free_ports};
 
 /// A file on a disk without free space.
 fn full_disk() -> File {
@@ -108,8 +108,7 @@ async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
         if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
     })
     .await;
-    let pid = up.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).expect("it still runs");
-    kill_process(pid, Signal::INT).expect("it still runs");
+    child::signal(&up, Signal::INT);
     assert!(up.wait().await.expect("it ends").success());
     let told = std::fs::read_to_string(path("errors")).expect("text");
     assert!(is_reported_once(&told), "{told}");

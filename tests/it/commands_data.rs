@@ -3,14 +3,13 @@
 mod files;
 
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 
 use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Value, WriteOptions};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use rustix::process::Signal;
+use tokio::process::Child;
 
+use crate::support::child::{command, end, finish, lines, next, signal};
 use crate::support::{Cluster, Etcd, PATIENCE, client, eventually};
 
 /// The keys of the import that goes on while a leader dies: enough for a second.
@@ -18,14 +17,9 @@ const MANY: usize = 20_000;
 
 /// Starts a command in a directory, with all nodes as its endpoints.
 fn start(cluster: &Cluster, dir: &Path, arguments: &str) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    command.env("BELLWETHER_ENDPOINT", cluster.urls().join(",")).current_dir(dir).args(arguments.split(' '));
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut command = command(cluster);
+    command.current_dir(dir).args(arguments.split(' ')).stderr(Stdio::piped());
     command.spawn().expect("the binary under test starts")
-}
-
-async fn finish(child: Child) -> Output {
-    timeout(PATIENCE, child.wait_with_output()).await.expect("it ends").expect("it ran")
 }
 
 /// Runs a command to its end. Returns its exit code and all that it has printed.
@@ -186,21 +180,19 @@ async fn a_template_follows_its_keys() {
     client.delete("t/port", &WriteOptions::default()).await.expect("deleted");
     put(&client, "t/port", Value::Json("2".into())).await;
     copy_is("port=2\nx=é\n").await;
-    let pid = follower.id().and_then(|id| Pid::from_raw(id as i32)).expect("it runs");
-    kill_process(pid, Signal::INT).expect("it runs");
-    assert_eq!(timeout(PATIENCE, follower.wait()).await.expect("it ends").expect("it ran").code(), Some(130));
+    signal(&follower, Signal::INT);
+    assert_eq!(end(&mut follower).await.code(), Some(130));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_is_shown_again_and_again() {
     let (cluster, dir) = (Cluster::started(3, &[]).await, tempfile::tempdir().expect("a directory"));
     let mut status = start(&cluster, dir.path(), "status --watch");
-    let mut lines = BufReader::new(status.stdout.take().expect("captured")).lines();
+    let mut lines = lines(&mut status);
     let mut shown: Vec<String> = Vec::new();
     // An empty line ends each table.
     while shown.iter().filter(|line| line.is_empty()).count() < 2 {
-        let line = timeout(PATIENCE, lines.next_line()).await.expect("in time").expect("text");
-        shown.push(line.expect("it still runs"));
+        shown.push(next(&mut lines).await);
     }
     assert!(shown[0].starts_with("NODE") && !shown.concat().contains('\x1b'), "{shown:#?}");
     assert_eq!(shown.iter().filter(|line| line.contains("leader")).count(), 2, "{shown:#?}");
@@ -237,8 +229,7 @@ async fn an_import_copies_a_running_etcd_and_follows_it() {
     eventually(PATIENCE, || have_the_same(&from, &to, "c/")).await;
     let copied = new_etcd.time_to_live(lease).await.expect("a lease");
     assert_eq!(copied.keys, [&b"c/leased"[..]]);
-    let pid = import.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("it runs");
-    kill_process(pid, Signal::INT).expect("it runs");
+    signal(&import, Signal::INT);
     let output = finish(import).await;
     assert!(output.status.success(), "{output:?}");
 

@@ -3,18 +3,16 @@
 mod children;
 
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bellwether_client::{KeyRange, LeaseId, Op, ReadOptions, Txn, Value, WriteOptions};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value as Json;
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
-use tokio::time::timeout;
+use tokio::process::Child;
 
+use crate::support::child::{command, end, finish, lines, next, signal};
 use crate::support::{Cluster, PATIENCE, client, env_number, eventually, wait_count};
 
 /// The leaders that die while a watch goes on. `TEST_KILLS=10` kills more.
@@ -22,35 +20,13 @@ const KILLS: u64 = 3;
 
 /// Starts a command with all nodes as its endpoints. Its standard output is captured.
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    command.env("BELLWETHER_ENDPOINT", cluster.urls().join(",")).args(arguments);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-    command.spawn().expect("the binary under test starts")
-}
-
-fn lines(child: &mut Child) -> Lines<BufReader<ChildStdout>> {
-    BufReader::new(child.stdout.take().expect("captured")).lines()
-}
-
-async fn next(lines: &mut Lines<BufReader<ChildStdout>>) -> String {
-    let line = timeout(PATIENCE, lines.next_line()).await.expect("a line in time");
-    line.expect("text").expect("the command still runs")
+    command(cluster).args(arguments).spawn().expect("the binary under test starts")
 }
 
 /// Runs a command to its end. Returns its exit code and its output.
 pub async fn run(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
-    let output = timeout(PATIENCE, start(cluster, arguments).wait_with_output()).await;
-    let output = output.expect("it ends").expect("it ran");
+    let output = finish(start(cluster, arguments)).await;
     (output.status.code(), String::from_utf8(output.stdout).expect("text").trim().to_owned())
-}
-
-async fn end(child: &mut Child) -> ExitStatus {
-    timeout(PATIENCE, child.wait()).await.expect("it ends").expect("it ran")
-}
-
-fn signal(child: &Child, signal: Signal) {
-    let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("it runs");
-    kill_process(pid, signal).expect("it runs");
 }
 
 /// Kills the leader, and starts it again as soon as there is another one.

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 
 use crate::command_line::user::{Ran, User};
-use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Request, client, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Request, client, done, eventually};
 
 async fn revision(cluster: &Cluster) -> u64 {
     client(cluster).revision_at("now", PATIENCE).await.expect("a revision").revision
@@ -315,11 +315,7 @@ async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     let cluster = Cluster::started(3, &[PATIENT]).await;
     fill(&cluster, 100_000).await;
     let endpoints = cluster.urls().join(",");
-    let run = |command: &[&str]| {
-        let output = crate::support::bellwether(&[command, &["--endpoint", &endpoints]].concat());
-        assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("text")
-    };
+    let run = |command: &[&str]| done(&[command, &["--endpoint", &endpoints]].concat());
     let export = ["export", "many/", "--format", "jsonl"];
     let before = run(&export);
     assert_eq!(before.lines().count(), 100_000);

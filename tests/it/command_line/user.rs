@@ -1,6 +1,6 @@
 //! A user with a node, a home directory, and a terminal.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use tempfile::TempDir;
@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, PATIENCE, eventually};
+use crate::support::{Cluster, PATIENCE, child, eventually, search_path};
 
 pub struct User {
     pub node: Cluster,
@@ -54,10 +54,8 @@ impl User {
     }
 
     fn command(&self, program: &str) -> Command {
-        let binaries = Path::new(env!("CARGO_BIN_EXE_bellwether")).parent().expect("a directory");
-        let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new(program);
-        command.env_clear().envs([("PATH", path), ("BELLWETHER_ENDPOINT", self.node.url(0))]);
+        command.env_clear().envs([("PATH", search_path()), ("BELLWETHER_ENDPOINT", self.node.url(0))]);
         command
             .envs([("TERM", "xterm"), ("LANG", "C.UTF-8"), ("SHELL", "/bin/sh")])
             .env("HOME", self.home.path());
@@ -100,7 +98,7 @@ impl User {
 
 impl Ran {
     pub async fn of(child: Child) -> Self {
-        let output = timeout(PATIENCE, child.wait_with_output()).await.expect("it ends").expect("it ran");
+        let output = child::finish(child).await;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Self { code: output.status.code(), out: text(&output.stdout), told: text(&output.stderr) }
     }

@@ -5,8 +5,8 @@ use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
-use super::{end, lines, next, signal};
 use crate::command_line::user::{Ran, User};
+use crate::support::child::{end, lines, next, signal};
 use crate::support::{Cluster, PATIENCE, eventually};
 
 /// Each runs the command after it.

@@ -1,6 +1,7 @@
 //! The tools that all integration tests share: those of `bellwether_testkit`, and those that only these tests
 //! need.
 
+pub mod child;
 mod detour;
 mod etcd;
 mod files;
@@ -29,7 +30,7 @@ pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_a_term};
 pub use peace::Peace;
-pub use program::{bellwether, client, told};
+pub use program::{bellwether, client, done, search_path, told};
 pub use raw::Raw;
 pub use up::Up;
 pub use watch::Watch;

@@ -1,5 +1,6 @@
 //! The command line and the client library, as users run them.
 
+use std::path::Path;
 use std::process::{Command, Output};
 
 use bellwether_client::Client;
@@ -8,6 +9,20 @@ use super::Cluster;
 
 pub fn bellwether(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_bellwether")).args(arguments).env_clear().output().expect("it runs")
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+pub fn done(arguments: &[&str]) -> String {
+    let output = bellwether(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// The `PATH` of a shell in which `bellwether` is the program under test.
+pub fn search_path() -> String {
+    let binaries = Path::new(env!("CARGO_BIN_EXE_bellwether")).parent().expect("a directory");
+    format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default())
 }
 
 /// Everything that a command has printed.

@@ -1,13 +1,12 @@
 //! A running `bellwether up`, as users start it.
 
 use std::fs::File;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{PATIENCE, eventually, free_ports};
+use super::{PATIENCE, eventually, free_ports, search_path};
 
 /// The port of the first node in the documentation.
 const FIRST_PORT: u16 = 4001;
@@ -79,13 +78,12 @@ impl Up {
             command.replace(&format!("localhost:{theirs}"), &format!("localhost:{ours}"))
         });
         let urls: Vec<String> = ports.map(|(_, ours)| format!("http://127.0.0.1:{ours}")).collect();
-        let binaries = Path::new(env!("CARGO_BIN_EXE_bellwether")).parent().expect("a directory");
-        let path = std::env::var("PATH").unwrap_or_default();
+
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &command])
             .current_dir(self.dir.path())
-            .env("PATH", format!("{}:{path}", binaries.display()))
+            .env("PATH", search_path())
             .env("XDG_CONFIG_HOME", self.dir.path());
         // With TLS, `up` itself writes a context with the addresses and the CA.
         if !self.speaks_tls {
