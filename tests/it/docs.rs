@@ -13,6 +13,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::support::Up;
+use crate::support::repository::{entries, read, root, rust_files};
 
 const NOT_RUN: &str = "<!-- not run: ";
 /// Follows the output of each step. No command prints this control character.
@@ -125,11 +126,6 @@ pub fn matches(pattern: &str, text: &str) -> bool {
 /// Each page has its own cluster and load, which is enough for two processors at a time.
 static ONE_PAGE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-fn read(page: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(page);
-    std::fs::read_to_string(path).expect("a page of the repository")
-}
-
 /// Runs a page on a cluster of its own, and returns the number of steps.
 async fn run_page(page: &str) -> usize {
     let script = Script::parse(page, &read(page));
@@ -157,10 +153,9 @@ async fn the_tutorial() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_guide() {
-    let guides = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides");
     let mut steps = 0;
-    for entry in std::fs::read_dir(guides).expect("a directory of the repository") {
-        let name = entry.expect("a readable entry").file_name();
+    for guide in entries("docs/guides") {
+        let name = guide.file_name().expect("a name");
         steps += run_page(&format!("docs/guides/{}", name.display())).await;
     }
     assert!(steps > 30, "only {steps} steps were found");
@@ -191,8 +186,7 @@ async fn a_wrong_page_is_noticed() {
 /// Readers search the troubleshooting page for the text on their screen, so it must quote the program exactly.
 #[test]
 fn troubleshooting_quotes_real_messages() {
-    let code: String =
-        sources().iter().map(|source| std::fs::read_to_string(source).expect("text")).collect();
+    let code: String = sources().iter().map(read).collect();
     let page = read("docs/troubleshooting.md");
 
     // Messages are the code in headings and in the first column of tables.
@@ -209,9 +203,9 @@ fn troubleshooting_quotes_real_messages() {
 /// A page that the index does not list is one that nobody finds.
 #[test]
 fn the_index_lists_every_page() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let docs = root().join("docs");
     let index = read("docs/README.md");
-    for page in pages(Path::new(env!("CARGO_MANIFEST_DIR"))) {
+    for page in pages() {
         let Ok(name) = page.strip_prefix(&docs) else { continue };
         let is_listed = index.contains(&format!("]({})", name.display()));
         assert!(
@@ -261,8 +255,8 @@ fn fault(page: &Path, link: &str) -> Option<&'static str> {
 #[test]
 fn links_lead_somewhere() {
     let mut broken = Vec::new();
-    for page in pages(Path::new(env!("CARGO_MANIFEST_DIR"))) {
-        let text = std::fs::read_to_string(&page).expect("a readable page");
+    for page in pages() {
+        let text = read(&page);
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             broken.extend(fault(&page, link).map(|why| format!("{}: {link}: {why}", page.display())));
         }
@@ -273,11 +267,10 @@ fn links_lead_somewhere() {
 /// Source files that pages name by the end of their path, such as `network/pool.rs`, must exist.
 #[test]
 fn the_sources_that_are_named_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let sources = sources();
     let mut missing = Vec::new();
-    for page in pages(root) {
-        let text = std::fs::read_to_string(&page).expect("a readable page");
+    for page in pages() {
+        let text = read(&page);
         // Every second part is between backquotes.
         for name in text.split('`').skip(1).step_by(2).filter(|code| code.ends_with(".rs")) {
             // `raft/purge.rs` is short for `crates/raft/src/purge.rs`.
@@ -292,30 +285,12 @@ fn the_sources_that_are_named_exist() {
 
 /// All files with Rust code.
 pub fn sources() -> Vec<PathBuf> {
-    let mut sources = Vec::new();
-    for dir in ["bench", "crates", "src", "testing", "tests"] {
-        find_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(dir), &mut sources);
-    }
-    sources
+    let dirs = ["bench", "crates", "src", "testing", "tests"];
+    dirs.iter().flat_map(|dir| rust_files(Path::new(dir), "target")).collect()
 }
 
-fn find_sources(dir: &Path, sources: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("a directory of the repository") {
-        let path = entry.expect("a readable entry").path();
-        if path.is_dir() && !path.ends_with("target") {
-            find_sources(&path, sources);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            sources.push(path);
-        }
-    }
-}
-
-fn pages(root: &Path) -> Vec<PathBuf> {
-    let mut pages = Vec::new();
-    for dir in ["", "bench/results", "docs", "docs/adr", "docs/guides", "docs/internals", "docs/reference"] {
-        let entries = std::fs::read_dir(root.join(dir)).expect("a directory of the repository");
-        let paths = entries.map(|entry| entry.expect("a readable entry").path());
-        pages.extend(paths.filter(|path| path.extension().is_some_and(|e| e == "md")));
-    }
-    pages
+fn pages() -> Vec<PathBuf> {
+    let dirs = ["", "bench/results", "docs", "docs/adr", "docs/guides", "docs/internals", "docs/reference"];
+    let paths = dirs.into_iter().flat_map(entries);
+    paths.filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
 }

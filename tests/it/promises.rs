@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 use crate::docs::{anchor, sources};
+use crate::support::repository::{read, root};
 
 const LIST: &str = include_str!("promises.txt");
 /// The list has more names than this. If fewer are found, it writes them in another way.
@@ -90,7 +90,7 @@ fn mention(line: &str) -> String {
 
 #[test]
 fn every_promise_names_a_test_that_is_there() {
-    let sources: String = sources().iter().map(|source| fs::read_to_string(source).expect("text")).collect();
+    let sources: String = sources().iter().map(read).collect();
     let (tests, functions) = (tests_in(LIST), functions_in(&sources));
     assert!(tests.len() > MANY, "only {} names were found", tests.len());
     let missing: Vec<&str> = tests.difference(&functions).copied().collect();
@@ -99,15 +99,14 @@ fn every_promise_names_a_test_that_is_there() {
 
 #[test]
 fn every_section_of_the_guarantees_has_tests() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/guarantees.md");
-    let page = fs::read_to_string(page).expect("the page");
+    let page = read("docs/reference/guarantees.md");
     let headings: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     assert_eq!(headings, LIST.lines().filter_map(section).collect::<Vec<_>>());
 }
 
 #[test]
 fn the_appendix_is_up_to_date() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/guarantee-tests.md");
+    let page = root().join("docs/internals/guarantee-tests.md");
     if std::env::var_os("TEST_BLESS").is_some() {
         fs::write(&page, appendix()).expect("a writable page");
     }

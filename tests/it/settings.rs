@@ -5,6 +5,7 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde_json::json;
 
+use crate::support::repository::read;
 use crate::support::{Certs, Cluster, PATIENCE, Raw, Request, eventually, free_ports};
 
 /// The exit code and the messages of `bellwether` for settings that it cannot use.
@@ -81,10 +82,6 @@ async fn health_and_metrics_have_a_port_that_needs_no_certificate() {
 /// The files in `packaging/` fit this version of the program.
 #[test]
 fn the_packaged_files_name_settings_and_ports_that_exist() {
-    let read = |file: &str| {
-        let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
-        std::fs::read_to_string(path).expect("a file of the repository")
-    };
     let settings = read("docs/reference/configuration.md");
     let (pods, unit) = (read("packaging/kubernetes/bellwether.yaml"), read("packaging/bellwether.service"));
     let names = |text: &str| -> Vec<String> {

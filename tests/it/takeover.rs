@@ -145,10 +145,8 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
 
 /// Unpacks the directories of `make-pasts` for a version of etcd.
 fn pasts(version: &str) -> tempfile::TempDir {
-    let (dir, archive) =
-        (tempfile::tempdir().expect("a directory"), path(&format!("pasts-{version}.tar.gz")));
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
-    assert!(unpacked.expect("tar runs").success());
+    let dir = tempfile::tempdir().expect("a directory");
+    support::unpack_into(&path(&format!("pasts-{version}.tar.gz")), dir.path());
     dir
 }
 

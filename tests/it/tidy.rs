@@ -3,40 +3,22 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::support::repository::{entries, read, root, rust_files};
+
 /// A longer file has more than one subject.
 const MAX_LINES: usize = 600;
 
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-}
-
 /// The Rust files below these directories, each with its text.
 fn sources(dirs: &[&str]) -> Vec<(PathBuf, String)> {
-    let mut files = Vec::new();
-    dirs.iter().for_each(|dir| rust_files(&root().join(dir), &mut files));
+    let files: Vec<PathBuf> = dirs.iter().flat_map(|dir| rust_files(Path::new(dir), "generated")).collect();
     assert!(files.len() > 20, "the walk over {dirs:?} found only {files:?}");
-    files
-        .into_iter()
-        .map(|file| (file.clone(), fs::read_to_string(file).expect("sources are text")))
-        .collect()
-}
-
-fn rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).expect("a directory of the repository") {
-        let path = entry.expect("a readable entry").path();
-        if path.is_dir() && !path.ends_with("generated") {
-            rust_files(&path, files);
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            files.push(path);
-        }
-    }
+    files.into_iter().map(|file| (file.clone(), read(file))).collect()
 }
 
 #[test]
 fn each_test_file_is_compiled() {
-    let main = fs::read_to_string(root().join("tests/it/main.rs")).expect("text");
-    for entry in fs::read_dir(root().join("tests/it")).expect("a directory of the repository") {
-        let path = entry.expect("a readable entry").path();
+    let main = read("tests/it/main.rs");
+    for path in entries("tests/it") {
         let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
         let is_module = path.extension().is_some_and(|extension| extension == "rs") && name != "main";
         assert!(!is_module || main.contains(&format!("mod {name};")), "tests/it/main.rs lacks {name}");
@@ -82,7 +64,7 @@ fn each_service_of_the_node_names_only_those_below_it() {
 /// A program does not run with an older C library than the one with which it was built.
 #[test]
 fn all_stages_of_the_image_are_of_one_release() {
-    let dockerfile = fs::read_to_string(root().join("Dockerfile")).expect("the image has a Dockerfile");
+    let dockerfile = read("Dockerfile");
     let images = dockerfile.lines().filter_map(|line| line.strip_prefix("FROM ")?.split_whitespace().next());
     // Without a colon, it is an earlier stage.
     let images: Vec<&str> = images.filter(|image| image.contains(':')).collect();
@@ -113,7 +95,7 @@ fn the_readme_names_real_commands() {
 /// Each step of a life in `ARCHITECTURE.md` begins with its file and its function, which must exist.
 #[test]
 fn the_lives_name_functions_that_are_there() {
-    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("the page");
+    let page = read("ARCHITECTURE.md");
     let is_step = |line: &&str| line.starts_with(|first: char| first.is_ascii_digit());
     let steps: Vec<&str> = page.lines().filter(is_step).collect();
     assert!(steps.len() > 30, "the lives are gone: {steps:?}");
@@ -132,7 +114,7 @@ fn the_lives_name_functions_that_are_there() {
 /// are run.
 #[test]
 fn the_recipes_call_what_is_there() {
-    let justfile = fs::read_to_string(root().join("justfile")).expect("the recipes");
+    let justfile = read("justfile");
     let commands = justfile.lines().filter(|line| line.starts_with(' '));
     let is_path = |word: &&str| {
         ["tests/", "testing/", "bench/", "crates/", "proto/", ".ci/", ".cargo/"]
@@ -155,7 +137,6 @@ fn the_recipes_call_what_is_there() {
 /// The image is built with the compiler that everybody has.
 #[test]
 fn the_image_has_the_same_compiler() {
-    let read = |file: &str| fs::read_to_string(root().join(file)).expect("a file of the repository");
     let toolchain = read("rust-toolchain.toml");
     let version = toolchain.lines().find_map(|line| line.strip_prefix("channel = ")).expect("a version");
     let image = format!("FROM rust:{}-", version.trim_matches('"'));

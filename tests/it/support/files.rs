@@ -123,7 +123,10 @@ pub fn copy_dir(from: &Path, to: &Path) {
 /// Unpacks an archive of data directories into the directory of the cluster.
 pub fn unpack(archive: &Path, cluster: &Cluster) {
     let data = cluster.data_dir(0);
-    let dir = data.parent().expect("the directory of the cluster");
+    unpack_into(archive, data.parent().expect("the directory of the cluster"));
+}
+
+pub fn unpack_into(archive: &Path, dir: &Path) {
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).status();
     assert!(
         unpacked.expect("tar runs").success(),

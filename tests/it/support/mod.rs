@@ -11,6 +11,7 @@ mod observer;
 mod peace;
 mod program;
 mod raw;
+pub mod repository;
 mod up;
 mod watch;
 
@@ -25,7 +26,7 @@ pub use bellwether_testkit::{
 };
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
-pub use files::{Files, Loss, Mishap, copy_dir, unpack};
+pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_a_term};
