@@ -160,8 +160,8 @@ async fn a_write_without_an_answer_is_recorded_as_unknown() {
 
     let last_entry = async || cluster.status(leader).await.expect("a status")["lastLogIndex"].as_u64();
     let before = last_entry().await;
-    let mut client = Raw::connect(cluster.port(leader)).await.expect("it listens");
-    assert!(client.send(b"PUT /key/gone HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n1").await);
+    let put = b"PUT /key/gone HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n1";
+    let client = Raw::request(cluster.port(leader), put).await;
     eventually(PATIENCE, || async {
         if last_entry().await > before { Ok(()) } else { Err("not in the log".to_owned()) }
     })

@@ -66,8 +66,7 @@ async fn browsers_are_let_in() {
 async fn watched(cluster: &Cluster, headers: &str, then: impl Fn()) -> Vec<Value> {
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
     let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n{headers}", body.len());
-    let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
-    assert!(client.send(format!("{head}\r\n{body}").as_bytes()).await);
+    let mut client = Raw::request(cluster.port(0), format!("{head}\r\n{body}").as_bytes()).await;
     let begun = client.hear(|bytes| String::from_utf8_lossy(bytes).contains("created")).await;
     assert!(!begun.closed, "{}", begun.text());
     then();

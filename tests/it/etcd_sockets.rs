@@ -18,12 +18,11 @@ struct Socket(WebSocketStream<TcpStream>);
 impl Socket {
     /// Opens a WebSocket. `headers` are added to the request.
     async fn open(cluster: &Cluster, path: &str, headers: &str) -> Self {
-        let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
         let head = format!(
             "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
         );
-        assert!(client.send(head.as_bytes()).await);
+        let mut client = Raw::request(cluster.port(0), head.as_bytes()).await;
         let opened = client.hear_head().await.text();
         assert!(
             opened.starts_with("HTTP/1.1 101") && opened.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),

@@ -152,8 +152,7 @@ async fn proxies_pass_on_streams_at_once() {
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
     let watch = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     for stream in ["GET /v1/events HTTP/1.1\r\nHost: a\r\n\r\n", &watch] {
-        let mut client = Raw::connect(node.port(0)).await.expect("it listens");
-        assert!(client.send(stream.as_bytes()).await);
+        let mut client = Raw::request(node.port(0), stream.as_bytes()).await;
         let head = client.hear_head().await.text();
         assert!(head.starts_with("HTTP/1.1 200") && head.contains("x-accel-buffering: no"), "{head}");
     }

@@ -262,8 +262,7 @@ async fn a_healthy_cluster_under_load_elects_nobody() {
 
 /// A connection that has served one request and stays open.
 async fn idle(port: u16) -> Raw {
-    let mut client = Raw::connect(port).await.expect("the node listens");
-    assert!(client.send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await);
+    let mut client = Raw::request(port, b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!(client.hear_head().await.status(), Some(200));
     client
 }

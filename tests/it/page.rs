@@ -6,8 +6,7 @@ use crate::support::{Cluster, Raw, Request, alone};
 
 /// Reads a node's events until they contain all `parts`.
 async fn hear_events(cluster: &Cluster, node: usize, parts: &[&str]) {
-    let mut client = Raw::connect(cluster.port(node)).await.expect("it listens");
-    assert!(client.send(b"GET /v1/events HTTP/1.1\r\nHost: a\r\n\r\n").await);
+    let mut client = Raw::request(cluster.port(node), b"GET /v1/events HTTP/1.1\r\nHost: a\r\n\r\n").await;
     let has_all = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         parts.iter().all(|part| text.contains(part))

@@ -47,8 +47,7 @@ async fn a_write_over_etcds_api_may_be_as_large_as_the_setting_says() {
     assert_eq!(read["kvs"][0]["version"], "3");
     // A request that announces too many bytes is refused before its body is sent.
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999\r\n\r\n";
-    let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
-    assert!(client.send(head.as_bytes()).await);
+    let mut client = Raw::request(cluster.port(0), head.as_bytes()).await;
     let heard = client.hear(|bytes| String::from_utf8_lossy(bytes).contains("too large")).await;
     assert!(heard.text().starts_with("HTTP/1.1 400"), "{}", heard.text());
 }

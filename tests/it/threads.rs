@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, PATIENCE, Request};
+use crate::users::base64;
 
 /// Much longer than the election timeout of these clusters.
 const STALL_MS: u64 = 3_000;
@@ -69,8 +70,6 @@ const KEYS: usize = 50_000;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/run long"]
 async fn a_long_apply_elects_nobody_and_holds_up_no_reads() {
-    use base64::Engine as _;
-    let base64 = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     for first in (0..KEYS).step_by(KEYS_AT_ONCE) {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, as_user, eventually};
+use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, as_user, basic_login, eventually};
 
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
@@ -96,13 +96,11 @@ impl Renewals {
 /// Watches these keys, which are both in base64.
 async fn watch(cluster: &Cluster, name: &str, key: &str, range_end: &str) -> Raw {
     let body = json!({"create_request": {"key": key, "range_end": range_end}}).to_string();
-    let (login, length) = (BASE64_STANDARD.encode(format!("{name}:{name}")), body.len());
+    let (login, length) = (basic_login(name, name), body.len());
     let head = format!(
-        "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\nAuthorization: Basic {login}\r\n"
+        "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\nAuthorization: {login}\r\n"
     );
-    let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
-    assert!(client.send(format!("{head}\r\n{body}").as_bytes()).await);
-    client
+    Raw::request(cluster.port(0), format!("{head}\r\n{body}").as_bytes()).await
 }
 
 fn has(text: &'static str) -> impl Fn(&[u8]) -> bool {
@@ -258,8 +256,7 @@ async fn a_password_works_as_soon_as_it_is_set_even_if_it_is_an_earlier_one() {
     let cluster = Cluster::started(1, &[]).await;
     ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
     let get = |password: &str| {
-        let login = BASE64_STANDARD.encode(format!("alice:{password}"));
-        cluster.ask(0, Request::get("/key/a").header("authorization", format!("Basic {login}")))
+        cluster.ask(0, Request::get("/key/a").header("authorization", basic_login("alice", password)))
     };
     get("alice").await.expect(404);
     for password in ["alice", "jabberwocky", "alice"] {
@@ -320,8 +317,8 @@ async fn who_guesses_locks_nobody_out() {
     let cluster = Cluster::started(1, &[]).await;
     ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
     let guess = |guess: usize| {
-        let login = BASE64_STANDARD.encode(format!("alice:{guess}"));
-        cluster.ask(0, Request::get("/key/a").header("authorization", format!("Basic {login}")))
+        let login = basic_login("alice", &guess.to_string());
+        cluster.ask(0, Request::get("/key/a").header("authorization", login))
     };
     guess(0).await.expect(401);
     let mut guesses: FuturesUnordered<_> = (1..200).map(guess).collect();
@@ -335,10 +332,9 @@ async fn who_guesses_locks_nobody_out() {
     let elsewhere = TcpSocket::new_v4().expect("a socket");
     elsewhere.bind("127.0.0.2:0".parse().expect("an address")).expect("this machine has it");
     let mut alice = elsewhere.connect(([127, 0, 0, 1], cluster.port(0)).into()).await.expect("it listens");
-    let login = BASE64_STANDARD.encode("alice:alice");
-    let request = format!(
-        "GET /key/a HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: Basic {login}\r\n\r\n"
-    );
+    let login = basic_login("alice", "alice");
+    let request =
+        format!("GET /key/a HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: {login}\r\n\r\n");
     alice.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
     tokio::time::timeout(PATIENCE, alice.read_to_string(&mut answer)).await.expect("in time").expect("read");

@@ -190,8 +190,8 @@ async fn a_body_cut_short_is_not_written() {
     let cluster = Cluster::started(3, &[]).await;
     let peace = Peace::of(&cluster).await;
     for head in ["Content-Length: 100\r\n\r\n123", "Transfer-Encoding: chunked\r\n\r\n3\r\n123\r\n"] {
-        let mut client = Raw::connect(cluster.port(peace.leader())).await.expect("the leader listens");
-        assert!(client.send(format!("PUT /key/cut HTTP/1.1\r\nHost: a\r\n{head}").as_bytes()).await);
+        let put = format!("PUT /key/cut HTTP/1.1\r\nHost: a\r\n{head}");
+        let mut client = Raw::request(cluster.port(peace.leader()), put.as_bytes()).await;
         client.half_close().await;
         let heard = client.hear_end().await;
         assert!(matches!(heard.status(), None | Some(400)) && heard.closed, "{heard:?}");

@@ -74,5 +74,10 @@ pub fn id(status: &Value, field: &str) -> u64 {
 
 /// Sends the request as this user, whose password is the name.
 pub fn as_user(request: Request, name: &str) -> Request {
-    request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}"))))
+    request.header("authorization", basic_login(name, name))
+}
+
+/// The value of the header `Authorization` for a user and a password.
+pub fn basic_login(name: &str, password: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}")))
 }

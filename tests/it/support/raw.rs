@@ -46,6 +46,13 @@ impl Raw {
         Ok(Self(stream))
     }
 
+    /// Opens a connection and sends a request, which the server must accept.
+    pub async fn request(port: u16, bytes: &[u8]) -> Self {
+        let mut raw = Self::connect(port).await.expect("the node listens");
+        assert!(raw.send(bytes).await, "the node did not accept the request");
+        raw
+    }
+
     /// The connection itself, to continue in another protocol.
     pub fn into_stream(self) -> TcpStream {
         self.0

@@ -3,8 +3,8 @@
 use bellwether::proto::etcdserverpb::watch_client::WatchClient;
 use bellwether::proto::etcdserverpb::watch_request::RequestUnion;
 use bellwether::proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, WatchCancelRequest, WatchCreateRequest,
-    WatchProgressRequest, WatchRequest, WatchResponse,
+    CompactionRequest, DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
+    WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -24,9 +24,7 @@ impl Etcd {
 
     /// Writes a key, and returns the revision of the write.
     pub async fn write(&self, key: impl Into<String>, value: impl Into<String>) -> Result<i64, Status> {
-        let (key, value) = (key.into().into(), value.into().into());
-        let reply = self.kv().put(PutRequest { key, value, ..PutRequest::default() }).await?;
-        Ok(reply.into_inner().header.expect("a header").revision)
+        Ok(self.put(&key.into(), &value.into(), 0).await?.header.expect("a header").revision)
     }
 
     pub async fn delete(&self, key: &'static str) -> Result<i64, Status> {
