@@ -236,58 +236,31 @@ fn carry_out(
     set_sync_times(plan.syncs.clone(), plan.environment.quick_sync_ms);
     let mut sim = simulation(plan);
     for id in 0..plan.clients {
-        let client = workload.clone().client(plan.seed, id);
-        sim.client(format!("c{id}"), async move {
-            client.await;
-            Ok(())
-        });
+        add_client(&mut sim, &format!("c{id}"), workload.clone().client(plan.seed, id));
     }
     for id in 0..plan.watchers {
-        let watcher = watches.clone().follow(workload.clone(), id);
-        sim.client(format!("w{id}"), async move {
-            watcher.await;
-            Ok(())
-        });
+        add_client(&mut sim, &format!("w{id}"), watches.clone().follow(workload.clone(), id));
     }
-    let observer = Observer::new(plan).run(workload.clone(), failures.clone());
-    sim.client("observer", async move {
-        observer.await;
-        Ok(())
-    });
+    add_client(&mut sim, "observer", Observer::new(plan).run(workload.clone(), failures.clone()));
     for (i, commits) in plan.commits.iter().enumerate() {
         let (check, failures) = (liveness::check(*commits, plan.nodes()), failures.clone());
-        sim.client(format!("liveness{i}"), async move {
+        add_client(&mut sim, &format!("liveness{i}"), async move {
             let failure = check.await.err();
             failures.borrow_mut().extend(failure);
-            Ok(())
         });
     }
     if plan.users {
         let guests = Rc::new(Guests::new(plan, workload.clone(), failures.clone(), tally.clone()));
         let (host, guest) = (guests.clone().host(), guests.guest());
-        sim.client("host", async move {
-            host.await;
-            Ok(())
-        });
-        sim.client("guest", async move {
-            guest.await;
-            Ok(())
-        });
+        add_client(&mut sim, "host", host);
+        add_client(&mut sim, "guest", guest);
     }
     if plan.removals != Removals::None {
-        let operator = operator::remove_members(plan.clone(), workload.clone());
-        sim.client("operator", async move {
-            operator.await;
-            Ok(())
-        });
+        add_client(&mut sim, "operator", operator::remove_members(plan.clone(), workload.clone()));
     }
     let lab = Rc::new(Lab::new(plan));
     if plan.lab {
-        let lab = lab.clone().run(workload.clone());
-        sim.client("lab", async move {
-            lab.await;
-            Ok(())
-        });
+        add_client(&mut sim, "lab", lab.clone().run(workload.clone()));
     }
     let mut cluster = Cluster::new(sim, plan, failures, lab.clone(), tally);
     let result = drive(&mut cluster, plan, workload);
@@ -296,6 +269,14 @@ fn carry_out(
     fired.extend(lab.struck());
     *rest.borrow_mut() = Rest { fired, disk: cluster.disk_stats(), files: cluster.files(), simulated };
     result
+}
+
+/// Runs a client on a host of its own. Clients report through [`Failures`], so turmoil always sees a success.
+fn add_client(sim: &mut turmoil::Sim<'_>, name: &str, client: impl Future<Output = ()> + 'static) {
+    sim.client(name, async move {
+        client.await;
+        Ok(())
+    });
 }
 
 fn simulation<'a>(plan: &Plan) -> turmoil::Sim<'a> {

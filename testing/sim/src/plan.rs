@@ -367,17 +367,6 @@ pub enum Founding {
     LateLeader,
 }
 
-impl Founding {
-    pub const ALL: [Founding; 6] = [
-        Founding::Order,
-        Founding::Kill,
-        Founding::Wipe,
-        Founding::Storm,
-        Founding::LateFollower,
-        Founding::LateLeader,
-    ];
-}
-
 /// A plan with one disturbed first start.
 pub fn founding(seed: u64, kind: Founding) -> Plan {
     let mut rng = plan_rng(seed);

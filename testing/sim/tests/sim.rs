@@ -146,7 +146,7 @@ fn disks_that_lie_are_noticed() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
 fn a_disturbed_first_start_ends_in_one_cluster() {
-    for kind in Founding::ALL {
+    for &kind in Founding::value_variants() {
         let reports: Vec<Report> = (1..=6).map(|seed| pass(plan::founding(seed, kind))).collect();
         let fired = fired(&reports);
         let expected = match kind {
