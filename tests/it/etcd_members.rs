@@ -15,8 +15,7 @@ async fn post(cluster: &Cluster, i: usize, path: &str, body: &Value) -> (u16, Va
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_answers_as_etcds_do_until_it_votes() {
     let cluster = Cluster::new(2, &[("STRICT_LEARNER", "true")]);
-    cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_leader().await;
+    cluster.start_alone(0).await;
     cluster.put(0, "/key/a", "1").await.expect(200);
     let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
@@ -69,11 +68,8 @@ async fn a_learner_answers_as_etcds_do_until_it_votes() {
     cluster.wait_leader().await;
     etcd.get("a").await.expect("a voter");
     let new = json!({"targetID": status.header.expect("a header").member_id.to_string()});
-    let reply = eventually(PATIENCE, || async {
-        let (status, reply) = post(&cluster, 0, "/v3/maintenance/transfer-leadership", &new).await;
-        if status == 200 { Ok(reply) } else { Err(reply.to_string()) }
-    });
-    assert_eq!(reply.await, json!({}), "etcd's reply has no header");
+    let transfer = Request::post("/v3/maintenance/transfer-leadership", new.to_string());
+    assert_eq!(cluster.ask_until(0, transfer, 200).await.json(), json!({}), "etcd's reply has no header");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,16 +91,11 @@ async fn a_member_without_the_clusters_data_reports_no_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_of_serve_reads_and_writes() {
     let cluster = Cluster::new(2, &[]);
-    cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_leader().await;
+    cluster.start_alone(0).await;
     let learner = json!({"peerURLs": [cluster.url(1)], "isLearner": true});
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    eventually(PATIENCE, || async {
-        let why = cluster.get(1, "/readyz").await.text();
-        if why.contains("is a learner") { Ok(()) } else { Err(why) }
-    })
-    .await;
+    cluster.wait_text(1, "/readyz", "is a learner").await;
 
     assert_eq!(post(&cluster, 1, "/v3/kv/put", &json!({"key": "YQ==", "value": "MQ=="})).await.0, 200);
     assert_eq!(post(&cluster, 1, "/v3/kv/range", &json!({"key": "YQ=="})).await.1["count"], "1");

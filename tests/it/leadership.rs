@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bellwether_check::Outcome;
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, PATIENCE, Request, Settings, Workload, eventually};
+use crate::support::{Cluster, Observer, Request, Settings, Workload, others};
 
 /// Limit of writes whose outcome may be unknown after a change of the leader, because they were in transit.
 const UNKNOWN_AT_HANDOVER: usize = 6;
@@ -60,12 +60,8 @@ async fn the_leadership_goes_where_it_is_asked_to_and_no_write_is_lost() {
     let to_nobody = Request::post("/v1/leader?to=nobody", "");
     assert_eq!(cluster.ask(leader, to_nobody).await.status.as_u16(), 400);
     // The request is refused as soon as the other nodes notice that the node is missing.
-    eventually(PATIENCE, || async {
-        let reply =
-            cluster.ask(leader, Request::post(format!("/v1/leader?to={}", cluster.name(other)), "")).await;
-        if reply.status.as_u16() == 503 { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    let to_paused = Request::post(format!("/v1/leader?to={}", cluster.name(other)), "");
+    cluster.ask_until(leader, to_paused, 503).await;
     cluster.put(leader, "/key/a", "1").await.expect(200);
     cluster.resume(other);
     cluster.wait_equal_hashes().await;
@@ -114,9 +110,8 @@ async fn a_leader_that_sleeps_under_load_loses_nothing() {
     workload.wait_progress(100).await;
     let old = cluster.wait_leader().await;
     cluster.pause(old);
-    let others = [(old + 1) % 3, (old + 2) % 3];
     let asleep = Instant::now();
-    let new = cluster.wait_leader_among(&others).await;
+    let new = cluster.wait_leader_among(&others(old)).await;
     // By now, all clients of the workload may be waiting for the paused node.
     cluster.put(new, "/key/meanwhile", "1").await.expect(200);
     // The test needs a pause of this length.
@@ -157,13 +152,9 @@ async fn a_leader_without_followers_says_so() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/l", "1").await.expect(200);
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let followers = others(leader);
     followers.iter().for_each(|i| cluster.pause(*i));
-    eventually(PATIENCE, || async {
-        let status = cluster.status(leader).await?;
-        if status["role"] == "leader" { Err(format!("it says {status}")) } else { Ok(()) }
-    })
-    .await;
+    cluster.wait_status(leader, |status| status["role"] != "leader").await;
     let began = Instant::now();
     let refused = cluster.put(leader, "/key/l", "2").await;
     refused.expect_json(503, json!({"outcome": "not_applied"}));

@@ -5,6 +5,7 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde_json::json;
 
+use crate::support::repository::read;
 use crate::support::{Certs, Cluster, PATIENCE, Raw, Request, eventually, free_ports};
 
 /// The exit code and the messages of `bellwether` for settings that it cannot use.
@@ -46,8 +47,7 @@ async fn a_write_over_etcds_api_may_be_as_large_as_the_setting_says() {
     assert_eq!(read["kvs"][0]["version"], "3");
     // A request that announces too many bytes is refused before its body is sent.
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999\r\n\r\n";
-    let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
-    assert!(client.send(head.as_bytes()).await);
+    let mut client = Raw::request(cluster.port(0), head.as_bytes()).await;
     let heard = client.hear(|bytes| String::from_utf8_lossy(bytes).contains("too large")).await;
     assert!(heard.text().starts_with("HTTP/1.1 400"), "{}", heard.text());
 }
@@ -81,10 +81,6 @@ async fn health_and_metrics_have_a_port_that_needs_no_certificate() {
 /// The files in `packaging/` fit this version of the program.
 #[test]
 fn the_packaged_files_name_settings_and_ports_that_exist() {
-    let read = |file: &str| {
-        let path = format!("{}/{file}", env!("CARGO_MANIFEST_DIR"));
-        std::fs::read_to_string(path).expect("a file of the repository")
-    };
     let settings = read("docs/reference/configuration.md");
     let (pods, unit) = (read("packaging/kubernetes/bellwether.yaml"), read("packaging/bellwether.service"));
     let names = |text: &str| -> Vec<String> {

@@ -126,16 +126,10 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     let old_port = silent.local_addr().expect("bound").port();
     move_members(&cluster, &[cluster.port(0), old_port, cluster.port(2)]);
     start(&cluster, 2).await;
-    eventually(PATIENCE, || async {
-        let reply = cluster.get(2, "/readyz").await;
-        if reply.text().contains("a majority of etcd's members") { Ok(()) } else { Err(reply.text()) }
-    })
-    .await;
+    cluster.wait_text(2, "/readyz", "a majority of etcd's members").await;
     start(&cluster, 0).await;
-    eventually(PATIENCE, || async {
-        if cluster.told(0, "Starting again") { Ok(()) } else { Err("no majority has agreed".to_owned()) }
-    })
-    .await;
+    // The node logs this when a majority has agreed.
+    cluster.wait_told(0, "Starting again").await;
     // The founder may be killed at any point, also while it converts its data.
     cluster.kill9(0);
     start(&cluster, 0).await;
@@ -151,10 +145,8 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
 
 /// Unpacks the directories of `make-pasts` for a version of etcd.
 fn pasts(version: &str) -> tempfile::TempDir {
-    let (dir, archive) =
-        (tempfile::tempdir().expect("a directory"), path(&format!("pasts-{version}.tar.gz")));
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
-    assert!(unpacked.expect("tar runs").success());
+    let dir = tempfile::tempdir().expect("a directory");
+    support::unpack_into(&path(&format!("pasts-{version}.tar.gz")), dir.path());
     dir
 }
 

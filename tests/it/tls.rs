@@ -21,8 +21,7 @@ const PROTOCOLS: [&str; 2] = ["http/1.1", "h2"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_speaks_tls_does_what_every_cluster_does() {
-    let cluster = Cluster::new(3, &[]).with_tls(Certs::make(), None);
-    cluster.start_all().await;
+    let cluster = Cluster::started_with_tls(3, &[]).await;
     let leader = cluster.wait_leader().await;
     let written = cluster.put((leader + 1) % 3, "/key/a?forward=true", "1").await.expect(200).json();
     assert_eq!(written["leaderId"], cluster.name(leader));
@@ -201,11 +200,7 @@ async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
     cluster.start_all().await;
     ask(&cluster, Some("client"), "h2").await.expect("not revoked yet");
     assert!(ask(&cluster, Some("revoked"), "h2").await.is_err());
-    eventually(PATIENCE, || async {
-        let warned = cluster.told(0, "revoked.crl is out of date");
-        if warned { Ok(()) } else { Err("no warning".to_owned()) }
-    })
-    .await;
+    cluster.wait_told(0, "revoked.crl is out of date").await;
     cluster.certs().replace("revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
     eventually(PATIENCE, || async {
         match ask(&cluster, Some("client"), "h2").await {
@@ -238,7 +233,7 @@ async fn a_connection_ends_when_its_certificate_is_revoked_and_others_stay() {
 /// Waits until every node has reloaded its certificates this many times since its start.
 async fn wait_reloaded(cluster: &Cluster, times: usize) {
     eventually(PATIENCE, || async {
-        let logs = (0..3).map(|i| cluster.log(i));
+        let logs = cluster.logs().into_iter();
         let behind = logs.filter(|log| log.matches("Certificates were reloaded").count() < times).count();
         if behind == 0 { Ok(()) } else { Err(format!("{behind} nodes have not read them")) }
     })
@@ -248,9 +243,7 @@ async fn wait_reloaded(cluster: &Cluster, times: usize) {
 /// Clients on new and on existing connections must not notice the change.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_under_load() {
-    let cluster = Arc::new(Cluster::new(3, &[]).with_tls(Certs::make(), None));
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Arc::new(Cluster::started_with_tls(3, &[]).await);
     let (done, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let clients: Vec<_> = (0..6)
         .map(|client| {
@@ -335,9 +328,7 @@ async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsi
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_has_an_unknown_outcome_when_members_get_a_new_ca() {
     let _alone = alone().await;
-    let cluster = Arc::new(Cluster::new(3, &[PATIENT]).with_tls(Certs::make(), None));
-    cluster.start_all().await;
-    cluster.wait_leader().await;
+    let cluster = Arc::new(Cluster::started_with_tls(3, &[PATIENT]).await);
     let writers = Writers::start(&cluster);
     let read = |certs: &Certs, file: &str| fs::read_to_string(certs.path(file)).expect("a certificate");
     for round in 0..3 {

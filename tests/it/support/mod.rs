@@ -1,6 +1,7 @@
 //! The tools that all integration tests share: those of `bellwether_testkit`, and those that only these tests
 //! need.
 
+pub mod child;
 mod detour;
 mod etcd;
 mod files;
@@ -10,6 +11,7 @@ mod observer;
 mod peace;
 mod program;
 mod raw;
+pub mod repository;
 mod up;
 mod watch;
 
@@ -20,16 +22,16 @@ use serde_json::Value;
 
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
-    eventually, free_ports,
+    eventually, free_ports, wait_count,
 };
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
-pub use files::{Files, Loss, Mishap, copy_dir, unpack};
+pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, cut, slow};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
-pub use observer::Observer;
+pub use observer::{Observer, expect_one_logged_leader_a_term};
 pub use peace::Peace;
-pub use program::{bellwether, client, told};
+pub use program::{bellwether, client, done, search_path, told};
 pub use raw::Raw;
 pub use up::Up;
 pub use watch::Watch;
@@ -72,5 +74,10 @@ pub fn id(status: &Value, field: &str) -> u64 {
 
 /// Sends the request as this user, whose password is the name.
 pub fn as_user(request: Request, name: &str) -> Request {
-    request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}"))))
+    request.header("authorization", basic_login(name, name))
+}
+
+/// The value of the header `Authorization` for a user and a password.
+pub fn basic_login(name: &str, password: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}")))
 }

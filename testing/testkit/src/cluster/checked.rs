@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Cluster;
 use crate::process::{Process, tail};
-use crate::{Failure, PATIENCE, Reply, Request, eventually};
+use crate::{Certs, Failure, PATIENCE, Reply, Request, eventually};
 
 impl Cluster {
     /// Starts a cluster, and waits until all nodes know the leader.
@@ -19,6 +19,20 @@ impl Cluster {
         cluster.start_all().await;
         cluster.wait_leader().await;
         cluster
+    }
+
+    /// Like [`Cluster::started`], with TLS and new certificates.
+    pub async fn started_with_tls(size: usize, env: &[(&str, &str)]) -> Self {
+        let cluster = Self::new(size, env).with_tls(Certs::make(), None);
+        cluster.start_all().await;
+        cluster.wait_leader().await;
+        cluster
+    }
+
+    /// Starts a node without peers, and waits until it leads its own cluster.
+    pub async fn start_alone(&self, i: usize) {
+        self.start_with(i, &self.env_alone(i)).await;
+        self.wait_leader().await;
     }
 
     pub async fn start_all(&self) {
@@ -126,9 +140,23 @@ impl Cluster {
         std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
     }
 
+    /// The logs of all nodes. A node's log is empty before its first start.
+    pub fn logs(&self) -> Vec<String> {
+        let log = |i| std::fs::read_to_string(self.log_path(self.name(i))).unwrap_or_default();
+        (0..self.len()).map(log).collect()
+    }
+
     /// Whether the node's log contains this text.
     pub fn told(&self, i: usize, what: &str) -> bool {
         self.log(i).contains(what)
+    }
+
+    /// Waits until the node's log contains this text.
+    #[track_caller]
+    pub fn wait_told(&self, i: usize, what: &str) -> impl Future<Output = ()> {
+        eventually(PATIENCE, move || async move {
+            if self.told(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
+        })
     }
 
     pub async fn send(&self, i: usize, request: Request) -> Result<Reply, Failure> {
@@ -160,6 +188,15 @@ impl Cluster {
         })
     }
 
+    /// Repeats a GET until the reply contains this text, and returns the reply's whole text.
+    #[track_caller]
+    pub fn wait_text(&self, i: usize, target: &str, text: &str) -> impl Future<Output = String> {
+        eventually(PATIENCE, move || async move {
+            let reply = self.get(i, target).await.text();
+            if reply.contains(text) { Ok(reply) } else { Err(reply) }
+        })
+    }
+
     pub async fn get(&self, i: usize, target: &str) -> Reply {
         self.ask(i, Request::get(target)).await
     }
@@ -180,6 +217,15 @@ impl Cluster {
         let request = Request::get("/status").timeout(Duration::from_secs(2));
         let reply = self.send(i, request).await.map_err(|e| e.to_string())?;
         serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
+    }
+
+    /// Waits until the node answers with a status that meets this condition.
+    #[track_caller]
+    pub fn wait_status(&self, i: usize, holds: impl Fn(&Value) -> bool + Copy) -> impl Future<Output = ()> {
+        eventually(PATIENCE, move || async move {
+            let status = self.status(i).await?;
+            if holds(&status) { Ok(()) } else { Err(format!("{} says {status}", self.name(i))) }
+        })
     }
 
     /// The Raft term of a node, which must answer.
