@@ -65,10 +65,17 @@ fn apply((mut fed, batches): (Fed, Vec<CommandBatch>)) -> (Fed, Vec<CommandBatch
 const SMALL: u64 = 10_000;
 const LARGE: u64 = 100_000;
 
-/// A store with this many keys, which has been read before.
+/// A store with this many keys. The rows that the benches read are in its cache.
 fn filled(keys: u64) -> Fed {
     let fed = Fed::filled(keys, keys);
-    black_box((fed.get(None), fed.range(10)));
+    black_box((fed.get(None), fed.range(100)));
+    fed
+}
+
+/// A store that has only been read elsewhere, so the benches must read the table.
+fn uncached() -> Fed {
+    let fed = Fed::filled(SMALL, SMALL);
+    black_box(fed.store.get(&key(0), None)).expect("readable");
     fed
 }
 
@@ -83,6 +90,7 @@ fn not_flushed() -> Fed {
 #[bench::of_10_thousand(filled(SMALL))]
 #[bench::of_100_thousand(filled(LARGE))]
 #[bench::not_in_the_table(not_flushed())]
+#[bench::uncached(uncached())]
 fn get(fed: Fed) -> Fed {
     black_box(fed.get(None));
     fed
@@ -98,6 +106,7 @@ fn get_old_version(fed: Fed) -> Fed {
 
 #[library_benchmark]
 #[bench::of_100(filled(SMALL))]
+#[bench::uncached(uncached())]
 fn range(fed: Fed) -> Fed {
     black_box(fed.range(100));
     fed

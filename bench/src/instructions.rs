@@ -39,7 +39,7 @@ const fn bound(
 }
 
 /// Each limit leaves room for different compilers, but not for doing the work twice.
-const BOUNDS: [Bound; 8] = [
+const BOUNDS: [Bound; 9] = [
     bound("one write serves all who wait", "append_together/of_64", (1, "append_one_by_one/of_64"), 0.5),
     bound("a batch is cheaper than its commands", "apply/one_of_64", (1, "apply/of_one_64_times"), 0.9),
     bound(
@@ -49,6 +49,7 @@ const BOUNDS: [Bound; 8] = [
         2.0,
     ),
     bound("a range costs what its keys do", "range/of_100", (100, "get/of_10_thousand"), 1.5),
+    bound("also if they are read from the table", "range/uncached", (100, "get/uncached"), 1.5),
     bound("changes are read and encoded once", "hand_out/to_100", (1, "hand_out/to_1"), 50.0),
     bound("a batch is encoded in one go", "encode_batch/of_64", (64, "encode_batch/of_1"), 1.0),
     bound("and decoded", "decode_batch/of_64", (64, "decode_batch/of_1"), 1.0),
