@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
+use crate::requests::Kind;
 use bellwether_base::env::random;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::change_users::Change;
 use bellwether_base::proto::log::{
-    ChangeUsers, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op,
+    ChangeUsers, Command, Nothing, RolePermission, Unauthorized, User, UserRole, command::Op,
 };
 use bellwether_store::{Access, ROOT, Users};
 
@@ -67,47 +68,57 @@ impl Session {
 
     pub async fn change_users(&self, change: UserChange, options: WriteOptions) -> Result<Written<Done>> {
         let what = change.to_string();
-        let change = self.to_log(change).await?;
-        let op = Op::ChangeUsers(ChangeUsers { change: Some(change) });
-        let written = self.write(op, None, options).await;
+        let written = async { self.write(self.hashed(change, options).await?, None, options).await }.await;
         self.note(what, &written);
         written
     }
 
-    /// Makes the message for the log. Passwords are hashed here, so the log never has them in clear
-    /// text.
-    async fn to_log(&self, change: UserChange) -> Result<Change> {
-        let permission = |role, permission| RolePermission { role, permission: Some(permission) };
-        Ok(match change {
-            UserChange::Enable => Change::Enable(Bytes::copy_from_slice(&random::bytes::<KEY_BYTES>())),
-            UserChange::Disable => Change::Disable(Nothing {}),
-            UserChange::AddUser { name, password } => {
-                let no_password = password.is_none();
-                let password_hash = self.hash(password).await?;
-                Change::AddUser(User { name, password_hash, no_password, ..User::default() })
-            }
-            UserChange::DeleteUser(name) => Change::DeleteUser(name),
-            UserChange::ChangePassword { name, password } => {
-                let password_hash = self.hash(Some(password).filter(|it| !it.is_empty())).await?;
-                Change::ChangePassword(User { name, password_hash, ..User::default() })
-            }
-            UserChange::GrantRole { user, role } => Change::GrantRole(UserRole { user, role }),
-            UserChange::RevokeRole { user, role } => Change::RevokeRole(UserRole { user, role }),
-            UserChange::AddRole(name) => Change::AddRole(name),
-            UserChange::DeleteRole(name) => Change::DeleteRole(name),
-            UserChange::GrantPermission { role, permission: granted } => {
-                Change::GrantPermission(permission(role, granted))
-            }
-            UserChange::RevokePermission { role, key, range_end } => Change::RevokePermission(permission(
-                role,
-                Permission { key, range_end, ..Permission::default() },
-            )),
-        })
-    }
+    /// Makes the operation for the log. Passwords are hashed here, so the log never has them in clear text.
+    async fn hashed(&self, change: UserChange, options: WriteOptions) -> Result<Op> {
+        let op = |change| Op::ChangeUsers(ChangeUsers { change: Some(change) });
+        let (mut change, password) = to_log(change);
+        let Some(password) = password else { return Ok(op(change)) };
 
-    async fn hash(&self, password: Option<String>) -> Result<String> {
-        let Some(password) = password else { return Ok(String::new()) };
-        let hashed = self.node().world.workers.run("password", move || hash_of(&password)).await;
-        hashed.map_err(|error| Error::Failed { why: error.to_string() })?
+        // Hashing is slow by design, so a caller without the permission must not cause it.
+        let command = Command { caller: self.caller().to_log(), ..op(change.clone()).into() };
+        if let Err(error) = self.admit(&command, options.timeout).await {
+            return self.track_command(&command, Kind::Write).finish_with(Err(error));
+        }
+
+        let hash = self.node().world.workers.run("password", move || hash_of(&password)).await;
+        let hash = hash.map_err(|error| Error::Failed { why: error.to_string() })??;
+        if let Change::AddUser(user) | Change::ChangePassword(user) = &mut change {
+            user.password_hash = hash;
+        }
+        Ok(op(change))
     }
+}
+
+/// The message for the log, and the password whose hash it still lacks.
+fn to_log(change: UserChange) -> (Change, Option<String>) {
+    let permission = |role, permission| RolePermission { role, permission: Some(permission) };
+    let change = match change {
+        UserChange::AddUser { name, password } => {
+            let user = User { name, no_password: password.is_none(), ..User::default() };
+            return (Change::AddUser(user), password);
+        }
+        UserChange::ChangePassword { name, password } => {
+            let user = User { name, ..User::default() };
+            return (Change::ChangePassword(user), Some(password).filter(|it| !it.is_empty()));
+        }
+        UserChange::Enable => Change::Enable(Bytes::copy_from_slice(&random::bytes::<KEY_BYTES>())),
+        UserChange::Disable => Change::Disable(Nothing {}),
+        UserChange::DeleteUser(name) => Change::DeleteUser(name),
+        UserChange::GrantRole { user, role } => Change::GrantRole(UserRole { user, role }),
+        UserChange::RevokeRole { user, role } => Change::RevokeRole(UserRole { user, role }),
+        UserChange::AddRole(name) => Change::AddRole(name),
+        UserChange::DeleteRole(name) => Change::DeleteRole(name),
+        UserChange::GrantPermission { role, permission: granted } => {
+            Change::GrantPermission(permission(role, granted))
+        }
+        UserChange::RevokePermission { role, key, range_end } => {
+            Change::RevokePermission(permission(role, Permission { key, range_end, ..Permission::default() }))
+        }
+    };
+    (change, None)
 }
