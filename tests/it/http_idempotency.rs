@@ -138,6 +138,8 @@ async fn every_write_can_have_a_key() {
             reply
         };
         assert_eq!(facts(&again), facts(&first), "{request:?}");
+        let is_lock = first.json()["fencingToken"].is_number();
+        assert_eq!(again.header("idempotent-replay"), (!is_lock).then_some("true"), "{request:?}");
     }
     cluster.get(leader, "/key/n").await.expect_json(200, json!({"value": 5}));
 

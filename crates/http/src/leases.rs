@@ -164,10 +164,12 @@ pub async fn grant(session: &Session, parts: &Parts) -> ApiResult {
     let params = query::parse(parts.uri.query(), Route::GrantLease.query())?;
     let options = WriteOptions::committed(reply::timeout(session, &params));
     let writer = idempotency::writer(session, &parts.headers)?;
-    let granted = writer.grant_lease(None, ttl_s(&params), options).await;
-    let (id, granted) = granted?;
+    let (id, granted) = writer.grant_lease(None, ttl_s(&params), options).await?;
+    let is_replay = granted.replayed;
     let (Granted { revision, ttl_s: ttl }, _) = granted.applied()?;
-    Ok(reply::written(session, revision, &LeaseReply { lease: LeaseId(id), ttl, revision }))
+    let mut response = reply::written(session, revision, &LeaseReply { lease: LeaseId(id), ttl, revision });
+    idempotency::mark(&mut response, is_replay);
+    Ok(response)
 }
 
 pub async fn renew(session: &Session, parts: &Parts) -> ApiResult {
@@ -184,8 +186,10 @@ pub async fn revoke(session: &Session, parts: &Parts) -> ApiResult {
     let options = WriteOptions::committed(reply::timeout(session, &params));
     let writer = idempotency::writer(session, &parts.headers)?;
     let revoked = writer.revoke_lease(lease.0, options).await?;
-    let revision = revoked.applied()?.0.revision;
-    Ok(reply::written(session, revision, &RevokeReply { success: true, lease, revision }))
+    let (is_replay, revision) = (revoked.replayed, revoked.applied()?.0.revision);
+    let mut response = reply::written(session, revision, &RevokeReply { success: true, lease, revision });
+    idempotency::mark(&mut response, is_replay);
+    Ok(response)
 }
 
 pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {

@@ -170,10 +170,14 @@ pub async fn give_up(session: &Session, parts: &Parts, route: Route, kind: &str)
     let writer = idempotency::writer(session, &parts.headers)?;
 
     let options = WriteOptions::committed(reply::timeout(session, &params));
-    let (Deleted { deleted, revision, .. }, _) =
-        writer.leave_queue(&queue, lease.0, options).await?.applied()?;
+    let left = writer.leave_queue(&queue, lease.0, options).await?;
+    let is_replay = left.replayed;
+    let (Deleted { deleted, revision, .. }, _) = left.applied()?;
     if deleted == 0 {
         return Err(ApiError::not_found().with_hint("this lease does not hold it"));
     }
-    Ok(reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision }))
+    let mut response =
+        reply::written(session, revision, &GivenUpReply { success: true, name: &name, revision });
+    idempotency::mark(&mut response, is_replay);
+    Ok(response)
 }
