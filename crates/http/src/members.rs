@@ -137,7 +137,7 @@ fn url(params: &Params) -> Result<String, ApiError> {
 
 /// Finds the member that the path names.
 fn named(session: &Session, parts: &Parts, route: Route) -> Result<MemberId, ApiError> {
-    let name = parts.uri.path().trim_start_matches(route.surface().prefix());
+    let name = parts.uri.path().strip_prefix(route.surface().prefix()).unwrap_or_default();
     find(session, &percent::decode(name, false).map_err(ApiError::invalid)?)
 }
 
