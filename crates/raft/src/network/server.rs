@@ -196,7 +196,7 @@ impl RaftServer {
     pub async fn transfer_leader(&self, message: pb::TransferRequest) -> Result<pb::TransferReply, Status> {
         if message.to == self.inner.options.me.0 && self.declines() {
             let refused =
-                "this node is stopping, its data differs from the other nodes, or its disk is nearly full"
+                "this node is stopping, its data differs from the other nodes, its disk is nearly full or hangs, or its network loses large packets"
                     .to_owned();
             return Ok(pb::TransferReply { refused });
         }
