@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};
 use super::endpoints::{self, Call};
 use super::target::Target;
 use super::up::control::SOCKET;
-use super::{Failure, cannot, output};
+use super::{Exit, Failure, cannot, output};
 use bellwether_http::web;
 use bellwether_lab::cluster::Cluster;
 use bellwether_lab::explain::Event;
@@ -88,6 +88,9 @@ fn check(names: Vec<String>, port: Option<u16>) -> Result<(), Failure> {
         let lesson = find(name)?;
         match endpoints::run(Call::Read, play_lesson(&lesson, port, None, Audience::Nobody)) {
             Ok(()) => output::line(format_args!("ok      {name}"))?,
+            Err(failure) if matches!(failure.exit(), Exit::Interrupted | Exit::Terminated) => {
+                return Err(failure);
+            }
             Err(failure) => {
                 output::line(format_args!("FAILED  {name}: {failure}"))?;
                 wrong.push(name.as_str());

@@ -63,11 +63,12 @@ async fn listen(client: Client, url: String, lines: Arc<Lines>) {
 
 async fn record(client: &Client, url: &str, lines: &Lines) -> Result<(), Error> {
     let mut events = client.download("/v1/events").await?;
-    let mut text = String::new();
+    // A part may end in the middle of a character.
+    let mut bytes = Vec::new();
     while let Some(part) = events.next().await? {
-        text.push_str(&String::from_utf8_lossy(&part));
-        while let Some(end) = text.find("\n\n") {
-            let event: String = text.drain(..end + 2).collect();
+        bytes.extend_from_slice(&part);
+        while let Some(end) = bytes.windows(2).position(|pair| pair == b"\n\n") {
+            let event = String::from_utf8_lossy(bytes.drain(..end + 2).as_slice()).into_owned();
             let field =
                 |name: &str| event.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
             let data: Value = serde_json::from_str(field("data: ")).unwrap_or_default();
