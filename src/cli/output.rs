@@ -68,6 +68,12 @@ pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     complete(write_data(bytes))
 }
 
+/// Moves the cursor of a terminal, or erases. Unlike a colour, such a sequence is also needed with `NO_COLOR`.
+pub fn control(sequence: &str) -> Result<(), Failure> {
+    let mut out = io::stdout();
+    complete(out.write_all(sequence.as_bytes()).and_then(|()| out.flush()))
+}
+
 fn write_data(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout();
     match out.is_terminal() {

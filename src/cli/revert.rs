@@ -121,8 +121,13 @@ impl Revert {
             ..WriteOptions::default()
         };
         let shown = output::cell(key);
-        let loses_lease =
-            present.is_none() && old.is_some() && aside::had_ttl(client, key, revision + 1).await;
+        let has_ttl_at = async |revision: u64| aside::had_ttl(client, key, revision + 1).await;
+        let loses_lease = old.is_some()
+            && has_ttl_at(revision).await
+            && match present.as_ref().and_then(|present| present.revision) {
+                Some(present) => !has_ttl_at(present).await,
+                None => true,
+            };
         // The revision before the last change is mostly that of another key, which `history` does not list.
         let (when, revision) = match named {
             Some(named) => (format!("at revision {named}"), named),

@@ -6,6 +6,7 @@ use std::io::{IsTerminal, Read};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
+use bellwether_client::Client;
 use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -145,8 +146,7 @@ impl Keys {
 }
 
 /// Sends a call to the Auth service.
-fn call(endpoints: &Endpoints, path: &str, body: &Value) -> Result<Value, Failure> {
-    let client = endpoints.client()?;
+fn call(client: &Client, path: &str, body: &Value) -> Result<Value, Failure> {
     let (path, body) = (format!("/v3/auth/{path}"), body.to_string());
     let answer = endpoints::request(Call::Write, client.call(&path, body))?;
     serde_json::from_slice(&answer)
@@ -154,8 +154,8 @@ fn call(endpoints: &Endpoints, path: &str, body: &Value) -> Result<Value, Failur
 }
 
 /// Sends a call that changes something, and prints what was done.
-fn change(endpoints: &Endpoints, path: &str, body: &Value, done: &str) -> Result<(), Failure> {
-    call(endpoints, path, body)?;
+fn change(client: &Client, path: &str, body: &Value, done: &str) -> Result<(), Failure> {
+    call(client, path, body)?;
     output::done(done)
 }
 
@@ -199,24 +199,24 @@ pub fn from_stdin() -> Result<String, Failure> {
 
 impl Auth {
     pub fn run(self) -> Result<(), Failure> {
-        let endpoints = &self.endpoints;
+        let client = &self.endpoints.client()?;
         match self.action {
             AuthAction::Enable => {
                 let has_root = |answer: &Value, field: &str| {
                     answer[field].as_array().into_iter().flatten().any(|name| name == ROOT)
                 };
-                if !has_root(&call(endpoints, "user/list", &json!({}))?, "users") {
+                if !has_root(&call(client, "user/list", &json!({}))?, "users") {
                     let password = new_password(ROOT)?;
-                    call(endpoints, "user/add", &json!({"name": ROOT, "password": password}))?;
+                    call(client, "user/add", &json!({"name": ROOT, "password": password}))?;
                 }
-                if !has_root(&call(endpoints, "user/get", &json!({"name": ROOT}))?, "roles") {
-                    call(endpoints, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
+                if !has_root(&call(client, "user/get", &json!({"name": ROOT}))?, "roles") {
+                    call(client, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
                 }
-                change(endpoints, "enable", &json!({}), "Authentication is on. Log in with --user root")
+                change(client, "enable", &json!({}), "Authentication is on. Log in with --user root")
             }
-            AuthAction::Disable => change(endpoints, "disable", &json!({}), "Authentication is off"),
+            AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
             AuthAction::Status => {
-                let status = call(endpoints, "status", &json!({}))?;
+                let status = call(client, "status", &json!({}))?;
                 output::line(if status["enabled"] == true { "enabled" } else { "disabled" })
             }
         }
@@ -225,37 +225,32 @@ impl Auth {
 
 impl User {
     pub fn run(self) -> Result<(), Failure> {
-        let endpoints = &self.endpoints;
+        let client = &self.endpoints.client()?;
         match self.action {
-            UserAction::List => print_all(&call(endpoints, "user/list", &json!({}))?, "users")?,
+            UserAction::List => print_all(&call(client, "user/list", &json!({}))?, "users")?,
             UserAction::Get { user } => {
-                print_all(&call(endpoints, "user/get", &json!({"name": user}))?, "roles")?;
+                print_all(&call(client, "user/get", &json!({"name": user}))?, "roles")?;
             }
             UserAction::Add { user, no_password } => {
                 let password = if no_password { String::new() } else { new_password(&user)? };
                 let body =
                     json!({"name": user, "password": password, "options": {"no_password": no_password}});
-                change(endpoints, "user/add", &body, &format!("User {user} added"))?;
+                change(client, "user/add", &body, &format!("User {user} added"))?;
             }
             UserAction::Delete { user } => {
-                change(endpoints, "user/delete", &json!({"name": user}), &format!("User {user} deleted"))?;
+                change(client, "user/delete", &json!({"name": user}), &format!("User {user} deleted"))?;
             }
             UserAction::Passwd { user } => {
                 let body = json!({"name": user, "password": new_password(&user)?});
-                change(
-                    endpoints,
-                    "user/changepw",
-                    &body,
-                    &format!("The password of user {user} was changed"),
-                )?;
+                change(client, "user/changepw", &body, &format!("The password of user {user} was changed"))?;
             }
             UserAction::GrantRole { user, role } => {
                 let done = format!("Role {role} granted to user {user}");
-                change(endpoints, "user/grant", &json!({"user": user, "role": role}), &done)?;
+                change(client, "user/grant", &json!({"user": user, "role": role}), &done)?;
             }
             UserAction::RevokeRole { user, role } => {
                 let done = format!("Role {role} revoked from user {user}");
-                change(endpoints, "user/revoke", &json!({"name": user, "role": role}), &done)?;
+                change(client, "user/revoke", &json!({"name": user, "role": role}), &done)?;
             }
         }
         Ok(())
@@ -293,11 +288,11 @@ impl Permission {
 
 impl Role {
     pub fn run(self) -> Result<(), Failure> {
-        let endpoints = &self.endpoints;
+        let client = &self.endpoints.client()?;
         match self.action {
-            RoleAction::List => print_all(&call(endpoints, "role/list", &json!({}))?, "roles")?,
+            RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles")?,
             RoleAction::Get { role } => {
-                let mut answer = call(endpoints, "role/get", &json!({"role": role}))?;
+                let mut answer = call(client, "role/get", &json!({"role": role}))?;
                 let permissions: Vec<Permission> =
                     serde_json::from_value(answer["perm"].take()).unwrap_or_default();
                 permissions
@@ -305,22 +300,22 @@ impl Role {
                     .try_for_each(|permission| output::line(output::cell(&permission.line())))?;
             }
             RoleAction::Add { role } => {
-                change(endpoints, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
+                change(client, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
             }
             RoleAction::Delete { role } => {
-                change(endpoints, "role/delete", &json!({"role": role}), &format!("Role {role} deleted"))?;
+                change(client, "role/delete", &json!({"role": role}), &format!("Role {role} deleted"))?;
             }
             RoleAction::GrantPermission { role, kind, keys } => {
                 let (key, range_end) = keys.range();
                 let kind = format!("{kind:?}").to_uppercase();
                 let permission = json!({"permType": kind, "key": key, "range_end": range_end});
                 let done = format!("Permission granted to role {role}");
-                change(endpoints, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
+                change(client, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
             }
             RoleAction::RevokePermission { role, keys } => {
                 let (key, range_end) = keys.range();
                 let body = json!({"role": role, "key": key, "range_end": range_end});
-                change(endpoints, "role/revoke", &body, &format!("Permission revoked from role {role}"))?;
+                change(client, "role/revoke", &body, &format!("Permission revoked from role {role}"))?;
             }
         }
         Ok(())

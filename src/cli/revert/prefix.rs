@@ -133,7 +133,8 @@ async fn write(
 
         bar.finish_and_clear();
         let is_unknown = matches!(failure.exit(), Exit::Unknown | Exit::Interrupted | Exit::Terminated);
-        if done.writes() == 0 && !is_unknown {
+        // Without `--since`, another run would overwrite the conflicts.
+        if done.writes() + done.conflicts == 0 && !is_unknown {
             return Err(failure);
         }
         let doubt =

@@ -166,12 +166,12 @@ impl Screen {
         // The cursor needs the last line and the last column.
         let lines = &lines[..lines.len().min(usize::from(size.ws_row) - 1)];
         if self.lines > 0 {
-            output::bytes(format!("\x1b[{}A", self.lines).as_bytes())?;
+            output::control(&format!("\x1b[{}A", self.lines))?;
         }
         self.lines = lines.len();
         output::print(painted(lines, Some(usize::from(size.ws_col) - 1)))?;
         // Removes what is left of a longer table.
-        output::bytes(b"\x1b[J")
+        output::control("\x1b[J")
     }
 }
 

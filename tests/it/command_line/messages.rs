@@ -60,6 +60,34 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_watched_status_is_redrawn_in_its_place() {
+    let user = User::new().await;
+    for colour in ["", "NO_COLOR=1"] {
+        let mut terminal = user.terminal(&format!("{colour} exec bellwether status --watch"));
+        // The cursor goes up, past the heading and the only node.
+        let screen = terminal.until("\u{1b}[2A").await;
+        assert!(screen.contains("leader") && !screen.contains("u001b"), "{screen:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_of_several_requests_reads_its_password_once() {
+    let user = User::new().await;
+    user.done("echo secret | bellwether auth enable").await;
+    user.done("echo secret | bellwether auth enable --user root --password-file -").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_says_when_a_value_comes_back_without_its_ttl() {
+    let user = User::new().await;
+    for (second, is_told) in [("put k 2", true), ("del k", true), ("put k 2 --ttl keep", false)] {
+        user.done(&format!("bellwether put k 1 --ttl 100s && bellwether {second}")).await;
+        let reverted = user.done("bellwether revert k").await;
+        assert_eq!(reverted.told.contains("had a time to live"), is_told, "{second}: {reverted:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn suggested_flags_can_be_pasted() {
     let user = User::new().await;
     for name in ["a b;touch ran", "it's $(touch ran)x", "-a", "a\u{1b}b"] {
