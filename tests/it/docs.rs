@@ -186,7 +186,11 @@ async fn a_wrong_page_is_noticed() {
 /// Readers search the troubleshooting page for the text on their screen, so it must quote the program exactly.
 #[test]
 fn troubleshooting_quotes_real_messages() {
-    let code: String = sources().iter().map(read).collect();
+    let program = ["crates", "src"].into_iter().flat_map(|dir| rust_files(Path::new(dir), "target"));
+    let code: String = program.map(read).collect();
+    // The names of the doctor's causes are derived from their variants: `hung-disk` from `HungDisk`.
+    let variants = read("crates/doctor/src/report.rs").to_lowercase();
+    let is_cause = |name: &str| variants.contains(&format!(" {},\n", name.replace('-', "")));
     let page = read("docs/troubleshooting.md");
 
     // Messages are the code in headings and in the first column of tables.
@@ -196,7 +200,7 @@ fn troubleshooting_quotes_real_messages() {
     assert!(messages.len() > 30, "only {} messages were found", messages.len());
 
     let parts = messages.iter().flat_map(|message| message.split("...")).map(str::trim);
-    let unknown: Vec<&str> = parts.filter(|part| !code.contains(part)).collect();
+    let unknown: Vec<&str> = parts.filter(|part| !code.contains(part) && !is_cause(part)).collect();
     assert!(unknown.is_empty(), "the program does not say: {unknown:#?}");
 }
 

@@ -57,4 +57,5 @@ async fn a_dry_import_writes_nothing() {
         assert!(said.contains("a/new") && said.contains("a/old"), "{said}");
     }
     assert_eq!(revision(), before);
+    up.run("bellwether get a/new --linearizable; test $? = 3").expect("it does not exist");
 }

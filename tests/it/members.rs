@@ -26,7 +26,7 @@ async fn remove(cluster: &Cluster, i: usize, at: usize) {
 }
 
 async fn expect_removed(cluster: &Cluster, i: usize) {
-    assert_ne!(cluster.wait_exit(i).await, Some(0), "it says why it ended");
+    assert!(matches!(cluster.wait_exit(i).await, Some(1..)), "it ends with an error");
     assert!(cluster.told(i, "was removed from cluster"));
 }
 
@@ -208,7 +208,7 @@ async fn a_removed_member_stays_out() {
     cluster.delete(other, &format!("/v1/members/{}", cluster.name(gone))).await.expect(200);
     for _ in 0..2 {
         cluster.spawn(gone);
-        assert_ne!(cluster.wait_exit(gone).await, Some(0));
+        assert!(matches!(cluster.wait_exit(gone).await, Some(1..)), "it ends with an error");
     }
     cluster.put(leader, "/key/a", "1").await.expect(200);
     cluster.wipe(gone);
