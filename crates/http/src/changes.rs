@@ -78,7 +78,7 @@ async fn read<'a>(
     let mut page = Page::new(&session.config().memory, &app.replies);
     loop {
         let step = PageLimit { rows: STEP.rows.min(left), ..STEP };
-        let some = reader.read(step).map_err(|error| ApiError::of_read(error, Some(since)))?;
+        let some = reader.read(step).map_err(|error| error.at(Some(since)))?;
         if some.upto <= next {
             return Ok(Found { page, next, more: false });
         }

@@ -15,7 +15,7 @@ use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use super::{percent, reply, sse};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
-use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
+use bellwether_node::session::ops::{AlarmKind, Unauthorized, Unfit};
 
 pub type ApiResult = Result<Response<Body>, ApiError>;
 type Text = Cow<'static, str>;
@@ -199,10 +199,6 @@ impl ApiError {
     /// The store gave an answer that the request cannot have caused.
     pub fn unexpected(what: &'static str) -> Self {
         Self::from(Error::Failed { why: what.to_owned() })
-    }
-
-    pub fn of_read(error: ReadError, asked: Option<Revision>) -> Self {
-        Self::from(error.at(asked))
     }
 
     /// Adds the key to the refusal of a write whose condition failed.

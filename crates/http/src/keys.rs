@@ -41,7 +41,7 @@ pub async fn get(app: &App, session: &Session, parts: &Parts) -> ApiResult {
                 last = Some(kv.key);
             }
         });
-        if !step.map_err(|error| ApiError::of_read(error, params.revision))? {
+        if !step.map_err(|error| error.at(params.revision))? {
             break;
         }
         if page.is_full() {

@@ -57,7 +57,7 @@ pub async fn get(session: &Session, parts: &Parts, long_reads: &LongReadQueue) -
                 *usage = Usage { keys: usage.keys + 1, bytes: usage.bytes + bytes };
             }
         })
-        .map_err(|error| ApiError::of_read(error, None))?
+        .map_err(|error| error.at(None))?
     {
         if found.len() > MAX_PARTS {
             let why = format!("there are more than {MAX_PARTS} prefixes");

@@ -185,7 +185,7 @@ impl Watching {
         while let Some(read) = &mut self.present {
             let mut text = Vec::new();
             let goes_on = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
-            if !goes_on.map_err(|error| ApiError::of_read(error, None))? {
+            if !goes_on.map_err(|error| error.at(None))? {
                 let revision = read.revision();
                 sse::write_at(&mut text, revision, "current", &CurrentEvent { revision });
                 self.present = None;
