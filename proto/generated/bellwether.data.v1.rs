@@ -29,6 +29,12 @@ pub struct Identity {
     /// The newest log format of the version with which this node came to its cluster. Older versions drop this field.
     #[prost(uint32, tag = "10")]
     pub first_format: u32,
+    /// The nonces of the latest runs, oldest first. The last one is that of run `starts`. Older versions drop this field.
+    #[prost(fixed64, repeated, tag = "11")]
+    pub nonces: ::prost::alloc::vec::Vec<u64>,
+    /// The reason why a member has refused this directory as a copy. Empty: none has. Older versions drop this field.
+    #[prost(string, tag = "12")]
+    pub refusal: ::prost::alloc::string::String,
 }
 /// The reason why this node must not serve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -102,4 +108,12 @@ pub struct PeerRun {
     /// The member's addresses for clients. Empty: clients use the same address as members.
     #[prost(string, repeated, tag = "4")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in bellwether.peer.v1.Header. Older versions drop these fields.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub ancestors: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "6")]
+    pub first_term: u64,
+    /// The member's address when this was written, for a node that cannot read the membership in its table.
+    #[prost(string, tag = "7")]
+    pub url: ::prost::alloc::string::String,
 }

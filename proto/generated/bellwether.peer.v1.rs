@@ -16,9 +16,15 @@ pub struct Header {
     /// The sender's addresses for clients. Empty: clients use the same address as members.
     #[prost(string, repeated, tag = "6")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nonces of the runs directly before `run`, oldest first. Older versions send none.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub ancestors: ::prost::alloc::vec::Vec<u64>,
+    /// The term of the sender's vote when `run` began. 0: unknown.
+    #[prost(uint64, tag = "8")]
+    pub first_term: u64,
 }
-/// One run of one data directory. A run with as many starts and another nonce, or with fewer
-/// starts, comes from a copy of the directory.
+/// One run of one data directory. If it does not descend from the run that a member knows, it
+/// comes from a copy of the directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Run {
     #[prost(uint64, tag = "1")]
@@ -79,6 +85,10 @@ pub struct MemberRun {
     /// As in Header.
     #[prost(string, repeated, tag = "3")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, repeated, tag = "4")]
+    pub ancestors: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "5")]
+    pub first_term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogId {
@@ -295,6 +305,16 @@ pub struct SnapshotHeader {
 pub struct SnapshotReply {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
+}
+/// The first message asks for the snapshot. Each further one is empty, and acknowledges one chunk.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchRequest {
+    /// Without a run, because the sender has not started.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<Header>,
+    /// The snapshot must contain the entry at this index, after which the sender's log begins.
+    #[prost(uint64, tag = "2")]
+    pub at_least: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
@@ -911,6 +931,28 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "Join"));
             self.inner.unary(req, path, codec).await
         }
+        /// Asks whether Register would be accepted, and changes nothing. Older versions do not have this call.
+        pub async fn check_start(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RegisterRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/bellwether.peer.v1.Peer/CheckStart",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "CheckStart"));
+            self.inner.unary(req, path, codec).await
+        }
         /// A member reports its start to every other member before it votes or acknowledges.
         pub async fn register(
             &mut self,
@@ -1074,6 +1116,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "InstallSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Returns a snapshot to a member whose table is damaged. Older versions do not have this call.
+        pub async fn fetch_snapshot(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::FetchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SnapshotPart>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/bellwether.peer.v1.Peer/FetchSnapshot",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "FetchSnapshot"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Returns the hash of the node's state directly after an entry with a StateCheck.
         pub async fn state_hash(
             &mut self,
@@ -1146,6 +1213,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::JoinRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::JoinReply>, tonic::Status>> + Send;
+        /// Asks whether Register would be accepted, and changes nothing. Older versions do not have this call.
+        fn check_start(
+            &self,
+            request: tonic::Request<super::RegisterRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::Done>, tonic::Status>> + Send;
         /// A member reports its start to every other member before it votes or acknowledges.
         fn register(
             &self,
@@ -1196,6 +1268,20 @@ pub mod peer_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status>> + Send;
+        /// Server streaming response type for the FetchSnapshot method.
+        type FetchSnapshotStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SnapshotPart, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns a snapshot to a member whose table is damaged. Older versions do not have this call.
+        fn fetch_snapshot(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::FetchRequest>>,
+        ) -> impl Future<Output = std::result::Result<
+            tonic::Response<Self::FetchSnapshotStream>,
+            tonic::Status,
+        >> + Send;
         /// Returns the hash of the node's state directly after an entry with a StateCheck.
         fn state_hash(
             &self,
@@ -1357,6 +1443,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/bellwether.peer.v1.Peer/CheckStart" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckStartSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::RegisterRequest>
+                    for CheckStartSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RegisterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::check_start(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckStartSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -1677,6 +1806,52 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/bellwether.peer.v1.Peer/FetchSnapshot" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSnapshotSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::StreamingService<super::FetchRequest>
+                    for FetchSnapshotSvc<T> {
+                        type Response = super::SnapshotPart;
+                        type ResponseStream = T::FetchSnapshotStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::FetchRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::fetch_snapshot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

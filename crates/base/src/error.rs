@@ -177,8 +177,4 @@ pub fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
-/// The advice for a member whose data directory cannot be used any more. It never says to delete the directory,
-/// which may hold the last copy of some writes.
-pub const MOVE_ASIDE: &str = "If `bellwether status` shows a leader and a healthy majority without this node, move \
-    its DATA_DIR aside and start it again: it rejoins and receives the data from the other nodes. Otherwise keep \
-    DATA_DIR as it is, because `bellwether recover` needs it";
+pub use crate::advice::MOVE_ASIDE;

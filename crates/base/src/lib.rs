@@ -7,10 +7,12 @@
 //!
 //! - [`types`]: ids, terms, revisions and other small values.
 //! - [`error`]: the reasons for which a request fails. Each tells the caller whether anything may have changed.
+//! - [`advice`]: what an operator should do with a data directory.
 //! - [`proto`]: the messages of the log, of the data directory, and between members.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+pub mod advice;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;

@@ -46,19 +46,26 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().copied().find(|facts| facts.is(member))
     }
 
+    /// Whether a node with the member's name runs, but belongs to no cluster: it has started on an empty directory.
+    pub fn is_emptied(&self, member: &Member) -> bool {
+        let is_in_its_place = |facts: &&Facts| facts.node_id == member.node_id && facts.cluster_id.is_none();
+        self.facts_of(member).is_none() && self.nodes.iter().any(is_in_its_place)
+    }
+
     /// Whether the member answers neither the client nor any other member.
     pub fn is_down(&self, member: &Member) -> bool {
         let is_heard = match self.leader {
             Some(_) => !member.silent,
             None => self.nodes.iter().filter_map(|facts| facts.view_of(member)).any(|seen| !seen.silent),
         };
-        !is_heard && self.facts_of(member).is_none() && !self.survey.outdated.contains(&member.node_id)
+        let runs = self.facts_of(member).is_some() || self.is_emptied(member);
+        !is_heard && !runs && !self.survey.outdated.contains(&member.node_id)
     }
 
     /// Whether the member has a fault of its own that keeps it from answering the others.
     pub fn is_stuck(&self, member: &Member) -> bool {
         let is_stuck = |facts| disk::hangs(facts) || process::is_core_stuck(facts);
-        self.is_down(member) || self.facts_of(member).is_some_and(is_stuck)
+        self.is_down(member) || self.is_emptied(member) || self.facts_of(member).is_some_and(is_stuck)
     }
 
     pub fn voters(&self) -> usize {

@@ -40,6 +40,8 @@ pub struct Facts {
     pub warning: Option<String>,
     /// This node's data differs from that of the other members.
     pub in_alarm: bool,
+    /// This node has replaced a damaged table, and its directory still has that file.
+    pub has_repaired_table: bool,
     /// The terms that have begun in the last ten minutes.
     pub elections: u64,
     /// All members, including this node.

@@ -62,4 +62,5 @@ pub enum Cause {
     NotReady,
     SlowRequests,
     NotExamined,
+    DamagedDisk,
 }

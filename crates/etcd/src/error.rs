@@ -263,7 +263,7 @@ impl From<ReadError> for Refused {
         match error {
             ReadError::Compacted { .. } => Refused::Compacted,
             ReadError::Future { .. } => Refused::FutureRevision,
-            ReadError::Failed(why) => Refused::Other(Error::Failed { why }),
+            failed @ ReadError::Failed(_) => Refused::Other(failed.at(None)),
         }
     }
 }

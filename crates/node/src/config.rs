@@ -129,6 +129,8 @@ pub struct Config {
     pub quota_backend_bytes: u64,
     /// `HASH_CHECK_INTERVAL_MS`: the time between two comparisons of the nodes' states. Zero means never.
     pub hash_check_interval: Duration,
+    /// `SCRUB_INTERVAL_MS`: the pause between two passes over the table's file. Zero turns them off.
+    pub scrub_interval: Duration,
     /// `HISTORY_AGE_MS`, `HISTORY_REVISIONS`: the history that compaction keeps. Zero means no limit. Without
     /// an age, it depends on the size of the history. Without a number of revisions, [`Memory`] has it.
     pub history_age: Option<Duration>,

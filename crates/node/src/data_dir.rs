@@ -8,6 +8,9 @@
 //! 3. sync the directory, which makes the new name durable
 //!
 //! So a crash leaves either the old file or the new one. `node` decides what the messages mean.
+//! [`clean_shutdown`] is a file without contents.
+
+pub mod clean_shutdown;
 
 use std::io;
 use std::path::Path;
@@ -17,6 +20,7 @@ use prost::Message;
 use bellwether_base::env::Disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::data::{Addresses, Identity, Peers};
+use bellwether_store::repair::DAMAGED_FILE;
 
 /// The newest format that this version can read, and the format that it writes.
 pub const FORMAT: u32 = 1;
@@ -54,8 +58,9 @@ fn is_segment(name: &str) -> bool {
 
 /// The files that a node writes only after its identity. Without an identity, they are the remains of a node.
 pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let is_ours =
-        |name: &String| [TABLE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..]);
+    let is_ours = |name: &String| {
+        [TABLE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..])
+    };
     let mut found: Vec<String> = disk.list("")?.into_iter().filter(is_ours).collect();
     if disk.list(LOG)?.iter().any(|name| is_segment(name)) {
         found.push(format!("{LOG}/"));

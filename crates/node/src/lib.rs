@@ -12,12 +12,13 @@
 //! - `peers`: the service that other members call;
 //! - `health`: the reasons for which this node refuses requests;
 //! - `leader_transfer`: the change to another leader, before a stop or on request;
-//! - `maintenance`: disk space, compaction, and comparing states;
+//! - `maintenance`: disk space, compaction, and the search for damage;
 //! - `requests`: the busiest clients, the slow-request log and the audit log;
 //! - `event_log`: the lines that tell people what the node does.
 //!
 //! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and returns only
-//! when the node must end. Before a stop, [`Node::drain`] hands over the leadership. `lifecycle` builds the services
+//! when the node must end. One that finds its table damaged starts again in the same process, and
+//! [`Node::open_or_repair`] gets a new table. Before a stop, [`Node::drain`] hands over the leadership. `lifecycle` builds the services
 //! and gives each only what it uses. A node depends only on its configuration and its `World`, and has no
 //! process-wide state.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
@@ -61,6 +62,7 @@ use bellwether_base::env::{Threads, World};
 use bellwether_base::metrics::Metrics;
 
 use self::health::Health;
+use self::maintenance::directory_check::DirectoryCheck;
 use self::maintenance::last_backup::LastBackup;
 use self::maintenance::leaderless::Leaderless;
 use self::maintenance::recent::Recent;
@@ -100,6 +102,7 @@ struct Shared {
     world: World,
     metrics: Arc<Metrics>,
     local: Arc<LocalNode>,
+    directory: Arc<DirectoryCheck>,
     log: Log,
     store: Store,
     health: Arc<Health>,

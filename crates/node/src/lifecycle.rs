@@ -21,17 +21,19 @@ use super::health::{Exit, Health};
 use super::leader_transfer::LeaderTransfer;
 use super::lease_clock::LeaseClock;
 use super::leases::Leases;
+use super::maintenance::directory_check::DirectoryCheck;
 use super::maintenance::disk::DiskSpace;
 use super::maintenance::last_backup::LastBackup;
 use super::maintenance::state_check::{Checks, StateComparer};
-use super::maintenance::{clean_shutdown, compaction};
+use super::maintenance::{compaction, scrub};
 use super::membership::addresses::{self, Locator};
 use super::membership::bootstrap::run::Bootstrap;
 use super::membership::changes::Members;
-use super::membership::directory::{Directory, State};
+use super::membership::directory::{Directory, NeedsRepair, State};
 use super::membership::hello::LocalNode;
 use super::membership::identity::Identity;
 use super::membership::register::{Progress, Registration};
+use super::membership::repair::repair_table;
 use super::membership::runs::Runs;
 use super::membership::takeover;
 use super::peers::{Running, watch_refusals};
@@ -43,9 +45,12 @@ use super::writes::batch::Clocks;
 use super::writes::formats::Versions;
 use super::writes::{WriteQueue, Writes};
 use super::{Node, Shared, event_log, watch};
-use crate::data_dir::forget_log_and_store;
+use crate::data_dir::{clean_shutdown, forget_log_and_store};
+use bellwether_base::advice::FREE_SPACE;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
+use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_raft::network::faults::Faults;
 use bellwether_raft::network::pool::PeerRefusal;
 use bellwether_raft::{Consensus, Options, election};
@@ -101,9 +106,9 @@ fn table_index(store: &Store) -> LogIndex {
 /// An error of the disk, and what to do about it.
 fn with_advice(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
-            "the disk of DATA_DIR is full: {error}. Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all acknowledged writes"
-        ),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            format!("the disk of DATA_DIR is full: {error}. {FREE_SPACE}")
+        }
         _ => error.to_string(),
     }
 }
@@ -124,6 +129,8 @@ impl Node {
             world.disk = Arc::new(FailingDisk::new(world.disk, disk_faults.clone()));
             world.clock = Arc::new(jumping_clock.clone());
         }
+        let fenced = Arc::new(FencedDisk::new(world.disk));
+        world.disk = fenced.clone();
         let disk = world.disk.clone();
         let directory = Directory::inspect(disk.as_ref(), &config.name, &world.workers).usable()?;
         takeover::check_present(&directory.identity, world.etcd.as_ref())?;
@@ -139,18 +146,11 @@ impl Node {
         let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
         let config = Arc::new(config);
-        let local = Arc::new(LocalNode {
-            config: config.clone(),
-            net: world.net.clone(),
-            disk: disk.clone(),
-            uses_tls: world.security.tls.is_some(),
-            identity: Mutex::new(identity),
-            acquaintances: Mutex::default(),
-            hello_times: Default::default(),
-        });
+        let local = Arc::new(LocalNode::new(config.clone(), &world, identity));
         let shared = Shared {
             faults,
             watching,
+            directory: Arc::new(DirectoryCheck::new(fenced, log.clone())),
             leaderless: Arc::default(),
             recent: Arc::default(),
             last_backup: LastBackup::load(disk.as_ref()),
@@ -175,6 +175,31 @@ impl Node {
         Ok(Self { shared: Arc::new(shared) })
     }
 
+    /// Like [`Node::open`], away from this thread. If only the table is damaged, another member's replaces it first.
+    /// The future is boxed for the same reason as that of [`Node::run`].
+    pub fn open_or_repair(
+        config: Config,
+        world: World,
+        metrics: Arc<Metrics>,
+    ) -> BoxFuture<'static, io::Result<Self>> {
+        Box::pin(async move {
+            let open = || {
+                let (config, of_node, metrics) = (config.clone(), world.clone(), metrics.clone());
+                world.workers.run_blocking(move || Self::open(config, of_node, metrics))
+            };
+            let error = match open().await? {
+                Ok(node) => return Ok(node),
+                Err(error) => error,
+            };
+            let Some(NeedsRepair(cause)) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
+                return Err(error);
+            };
+            let repaired = repair_table(&config, &world, cause).await;
+            repaired.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+            open().await?
+        })
+    }
+
     /// Runs until something ends the node. Everything it started ends with it.
     ///
     /// This is a boxed future, because rustc compiles an `async fn` in each crate that polls it. Consensus would
@@ -184,15 +209,21 @@ impl Node {
             let mut tasks = Tasks::default();
             tasks.spawn(self.shared.requests.clone().keep_reporting());
             tasks.spawn(self.shared.requests.clone().keep_writing());
-            let exit = match self.join_cluster(&mut tasks).await {
-                Ok(running) => self.watch(&running.consensus).await,
-                Err(exit) => exit,
+            let Shared { config, world, store, directory, .. } = &*self.shared;
+            tasks.spawn(scrub::keep_scrubbing(store.clone(), world.workers.clone(), config.scrub_interval));
+            let as_member = async {
+                match self.join_cluster(&mut tasks).await {
+                    Ok(running) => self.watch(&running.consensus).await,
+                    Err(exit) => exit,
+                }
             };
-            // Consensus reports a failure of the storage in its own terms.
-            let exit = match self.shared.log.failure().or_else(|| self.shared.store.failure()) {
-                Some(error) => Exit::Failed(format!("this node stopped: {}", with_advice(&error))),
-                None => exit,
+            let exit = tokio::select! { biased;
+                why = directory.clone().until_lost(world.workers.clone()) => Exit::Failed(why),
+                exit = as_member => exit,
             };
+
+            let gave_up_founding = matches!(exit, Exit::StartAfresh);
+            let exit = self.exit_for_storage().unwrap_or(exit);
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
             }
@@ -200,12 +231,42 @@ impl Node {
             self.stop().await;
             match exit {
                 // They have no data. The next start must not read them while this node's workers close them.
-                Exit::StartAfresh => {
-                    forget_log_and_store(self.shared.world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
+                Exit::StartAfresh if gave_up_founding => {
+                    forget_log_and_store(world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
                 }
-                Exit::Failed(_) => exit,
+                exit => exit,
             }
         })
+    }
+
+    /// The end that the storage calls for, if any. Consensus reports a failure of the storage in its own terms, and
+    /// each cause here makes those after it fail, too.
+    fn exit_for_storage(&self) -> Option<Exit> {
+        let Shared { directory, log, store, .. } = &*self.shared;
+        let failed = |error: io::Error| Exit::Failed(format!("this node stopped: {}", with_advice(&error)));
+        // A write may fail because the directory is gone, before the next look has noticed that.
+        let loss = directory.look().cloned().map(Exit::Failed);
+        let damage =
+            || store.damage_found().filter(|_| !is_planted(Bug::DamageIgnored)).map(|_| Exit::StartAfresh);
+        loss.or_else(|| log.failure().map(failed)).or_else(damage).or_else(|| store.failure().map(failed))
+    }
+
+    /// Returns when this node has found damage in its table. The caller should then drain it, stop it,
+    /// [close](Node::close) it and open the directory again.
+    pub async fn until_damaged(&self) {
+        let why = self.shared.store.until_damaged().await;
+        if self.shared.directory.loss().is_some() || is_planted(Bug::DamageIgnored) {
+            // `run` ends this node for good.
+            return std::future::pending().await;
+        }
+        tracing::error!("{why}. This node stops serving, and starts again to check and repair its table");
+    }
+
+    /// Ends the use of the directory by a node that has stopped, so that another one can open it in this process.
+    /// Fails if the directory is not this node's any more.
+    pub async fn close(&self) -> io::Result<()> {
+        let directory = self.shared.directory.clone();
+        self.shared.world.workers.run_blocking(move || directory.close()).await?.map_err(io::Error::other)
     }
 
     /// Stops serving clients, without an interruption for them: new writes go to other members, writes
@@ -232,7 +293,12 @@ impl Node {
 
     async fn stop_consensus(&self) {
         let Some(running) = self.shared.running.get() else { return };
+        // A look comes first, because nothing may be written into a directory that has just been replaced.
+        let is_lost = self.shared.directory.look().is_some();
         running.consensus.shutdown().await;
+        if is_lost || self.shared.store.damage_found().is_some() {
+            return;
+        }
         if let Err(error) = self.shared.store.checkpoint().await {
             tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
         }
@@ -292,7 +358,8 @@ impl Node {
         let (election, leader) = (config.election, consensus.clone());
         let leader_transfer =
             Arc::new(LeaderTransfer { consensus: leader, writes: writes.clone(), election });
-        let comparer = self.compare_states(consensus.clone(), clocks, tasks);
+        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
+        let comparer = self.compare_states(&registration, clocks, tasks);
         tasks.spawn(leader_transfer.clone().give_way(health.clone()));
         tasks.spawn(gatherer.run(writes.clone()));
         tasks.spawn(confirmer);
@@ -307,10 +374,12 @@ impl Node {
         };
         tasks.spawn(leases.look_after());
 
-        tasks.spawn(consensus.clone().keep_connected());
+        // These are the tasks that send to members without being asked.
+        tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
+        tasks.spawn(registration.after_check(election::drive(consensus.clone(), election, metrics.clone())));
+
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
-        tasks.spawn(election::drive(consensus.clone(), election, metrics.clone()));
         tasks.spawn(event_log::run(consensus.clone()));
         tasks.spawn(write_log.tell(consensus.clone()));
         // It works for clients.
@@ -322,7 +391,6 @@ impl Node {
         let sampling = self.shared.recent.clone().keep_sampling(consensus.clone(), metrics.clone());
         tasks.0.spawn_on(sampling.boxed(), &world.threads.next_serving());
 
-        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
         let members = Arc::new(Members {
             local: local.clone(),
             consensus: consensus.clone(),
@@ -334,7 +402,7 @@ impl Node {
         });
         tasks.spawn(members.clone().look_after());
         self.limit_space(consensus.clone(), writes.clone(), lease, tasks);
-        tasks.spawn(watch_refusals(health.clone(), refusals));
+        tasks.spawn(watch_refusals(registration.clone(), refusals));
         if let Some(tls) = world.security.tls.clone() {
             let pool = consensus.pool().clone();
             tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
@@ -351,10 +419,17 @@ impl Node {
         me: MemberId,
     ) -> io::Result<(Consensus, UnboundedReceiver<PeerRefusal>)> {
         let Shared { config, world, metrics, local, log, store, faults, .. } = &*self.shared;
+        let identity = local.identity.lock().clone();
         let options = Options {
             cluster,
             me,
-            run: local.identity.lock().run,
+            run: identity.run,
+            ancestors: identity.ancestors().to_vec(),
+            // A repaired table may be newer than the vote.
+            first_term: log
+                .vote()
+                .map_or(0, |vote| vote.term)
+                .max(store.applied().last.map_or(0, |last| last.term)),
             url: config.own_url(),
             client_urls: config.listeners.client_urls.clone(),
             name: config.name.clone(),
@@ -371,7 +446,13 @@ impl Node {
     }
 
     /// Compares this node's state with the other members' states.
-    fn compare_states(&self, consensus: Consensus, clocks: Clocks, tasks: &mut Tasks) -> Arc<StateComparer> {
+    fn compare_states(
+        &self,
+        registration: &Registration,
+        clocks: Clocks,
+        tasks: &mut Tasks,
+    ) -> Arc<StateComparer> {
+        let consensus = registration.consensus.clone();
         let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
         if let Some(alarm) = health.alarm() {
             tracing::error!("ALARM, from before the start: {alarm}");
@@ -379,10 +460,19 @@ impl Node {
         }
         let (local, health, metrics) = (local.clone(), health.clone(), metrics.clone());
         let (workers, checks) = (world.workers.clone(), Checks::new(config.hash_check_interval));
-        let comparer = StateComparer { local, consensus, clocks, health, metrics, workers, checks };
+        let comparer = StateComparer {
+            local,
+            consensus,
+            store: store.clone(),
+            clocks,
+            health,
+            metrics,
+            workers,
+            checks,
+        };
         let comparer = Arc::new(comparer);
         if !config.hash_check_interval.is_zero() {
-            tasks.spawn(comparer.clone().compare(store.follow_marks()));
+            tasks.spawn(registration.after_check(comparer.clone().compare(store.follow_marks())));
         }
         tasks.spawn(comparer.clone().propose_marks());
         tasks.spawn(comparer.clone().watch_committed());

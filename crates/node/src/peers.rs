@@ -10,7 +10,6 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::health::Health;
 use crate::leader_transfer::LeaderTransfer;
 use crate::maintenance::state_check::StateComparer;
 use crate::membership::addresses::SenderPlace;
@@ -138,10 +137,12 @@ impl PeerService {
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Lets a message in, once its sender has written down that this node has started.
+    /// Lets a message in, if its run is no copy, and once its sender has written down that this node has started.
     async fn admit(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
-        let url = header.map(|header| header.url.clone()).unwrap_or_default();
-        let admitted = self.identify(sender, header).await?;
+        let (admitted, last) = self.identify(sender, header)?;
+        let url = last.url.clone();
+        admitted.running.registration.admit_run(admitted.from, last).await?;
+
         let place = SenderPlace { url, ip: sender.ip };
         let (registration, from) = (admitted.running.registration.clone(), admitted.from);
         // Over a long way this may outlast the sender's patience. It goes on, for the sender's next attempt.
@@ -151,9 +152,9 @@ impl PeerService {
         Ok(admitted)
     }
 
-    /// Checks that a message comes from a member of this cluster, is meant for this member,
-    /// and belongs to a run that is no copy.
-    async fn identify(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
+    /// Checks that a message comes from this cluster, and is meant for this member. Also returns the sender's run,
+    /// which is not judged yet.
+    fn identify(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<(Admitted, LastRun), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
         let running = self.running.get();
         let running = running
@@ -178,9 +179,8 @@ impl PeerService {
         if let Some(member) = view.member(from) {
             sender.may_speak_as(member, &view.members)?;
         }
-        running.registration.check_run(from, LastRun::of_sender(header)).await?;
         let link = consensus.peer(from).and_then(|peer| peer.link().cloned());
-        Ok(Admitted { running: running.clone(), from, link })
+        Ok((Admitted { running: running.clone(), from, link }, LastRun::of_sender(header)))
     }
 }
 
@@ -190,11 +190,16 @@ async fn first_message<T>(messages: &mut Streaming<T>) -> Result<Option<T>, Stat
 }
 
 /// Judges what peers refuse: a node that runs on a copied directory must stop.
-pub async fn watch_refusals(health: Arc<Health>, mut refusals: mpsc::UnboundedReceiver<PeerRefusal>) {
+pub async fn watch_refusals(
+    registration: Arc<Registration>,
+    mut refusals: mpsc::UnboundedReceiver<PeerRefusal>,
+) {
     let mut said = None;
     while let Some(refusal) = refusals.recv().await {
         match refusal.kind {
-            RefusalKind::CopiedDirectory | RefusalKind::TooOld => health.fail(refusal.why),
+            RefusalKind::CopiedDirectory | RefusalKind::TooOld => {
+                registration.note_refusal(refusal.kind, &refusal.why)
+            }
             // It has just started, or is stopping: no news for anybody.
             RefusalKind::NotReady => tracing::debug!(peer = %refusal.peer, "peer refused: {}", refusal.why),
             RefusalKind::WrongAddress | RefusalKind::CommittedIsMissing => {
@@ -259,10 +264,17 @@ impl Peer for PeerService {
         Ok(Response::new(join::let_in(members, message, sender.ip).await))
     }
 
+    async fn check_start(&self, request: Request<pb::RegisterRequest>) -> Reply<pb::Done> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        let (Admitted { running, from, .. }, last) = self.identify(&sender, message.header.as_ref())?;
+        running.registration.judge_start(from, &last, &message).await?;
+        Ok(Response::new(pb::Done {}))
+    }
+
     async fn register(&self, request: Request<pb::RegisterRequest>) -> Reply<pb::RegisterReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
-        let Admitted { running, from, .. } = self.identify(&sender, message.header.as_ref()).await?;
-        running.registration.register(from, &message).await.map(Response::new)
+        let (Admitted { running, from, .. }, last) = self.identify(&sender, message.header.as_ref())?;
+        running.registration.register(from, last, &message).await.map(Response::new)
     }
 
     type AppendStream = Pin<Box<dyn Stream<Item = Result<pb::AppendReply, Status>> + Send>>;
@@ -327,6 +339,23 @@ impl Peer for PeerService {
         admitted
             .send_transfer_reply(admitted.running.consensus.server().install_snapshot(header, parts))
             .await
+    }
+
+    type FetchSnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotPart, Status>> + Send>>;
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<Streaming<pb::FetchRequest>>,
+    ) -> Reply<Self::FetchSnapshotStream> {
+        let (sender, mut messages) = (Sender::of(&request), request.into_inner());
+        let first = first_message(&mut messages).await?.unwrap_or_default();
+        // The sender has no run yet. Its start is judged when it has a table again.
+        let (Admitted { running, from, .. }, _) = self.identify(&sender, first.header.as_ref())?;
+        if running.consensus.view().member(from).is_none() {
+            return Err(Status::permission_denied(format!("it knows no member {from}")));
+        }
+        let parts = running.consensus.server().fetch_snapshot(from, first.at_least, messages).await?;
+        Ok(Response::new(Box::pin(parts)))
     }
 
     async fn state_hash(&self, request: Request<pb::StateHashRequest>) -> Reply<pb::StateHashReply> {

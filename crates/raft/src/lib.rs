@@ -182,6 +182,7 @@ impl Consensus {
         addresses: Addresses,
         metrics: Arc<Metrics>,
     ) -> io::Result<(Self, mpsc::UnboundedReceiver<PeerRefusal>)> {
+        log_store::follow_table(&log, store.applied().last, options.me).await?;
         let config = options.engine_config().map_err(io::Error::other)?;
         let events = Arc::new(Events::new(world.clock.clone()));
         // The pool adds each receiver.
@@ -476,7 +477,10 @@ impl Consensus {
     /// Stops the engine, and writes everything applied to disk.
     pub async fn shutdown(&self) {
         let _ = self.inner.raft.shutdown().await;
-        if let Err(error) = self.inner.machine.flush().await {
+        // A damaged table gets no more writes, and the node has said so.
+        if let Err(error) = self.inner.machine.flush().await
+            && self.inner.store.damage_found().is_none()
+        {
             tracing::warn!(%error, "cannot write the state to disk while stopping");
         }
     }

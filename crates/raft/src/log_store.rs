@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use bellwether_base::env::planted::{Bug, is_planted};
-use bellwether_base::types::LogId;
-use bellwether_wal::Log;
+use bellwether_base::types::{LogId, MemberId};
+use bellwether_wal::{Log, Vote};
 
 use super::types::{
     PersistedSlot, RaftEntry, RaftLogId, RaftVote, TypeConfig, from_log_entry, from_raft_id, from_raft_vote,
@@ -65,6 +65,25 @@ impl Appended {
         }
         self.flushed.io_completed(self.result);
     }
+}
+
+/// Makes the log fit a table that came as a snapshot while the engine did not run, as the engine does when it installs
+/// one itself. `table` is the last entry in the table. Each step may be repeated after a crash.
+pub(super) async fn follow_table(log: &Log, table: Option<LogId>, me: MemberId) -> io::Result<()> {
+    let is_purged = |id: &LogId| log.last_purged().is_some_and(|purged| purged.index >= id.index);
+    let Some(table) = table.filter(|table| !log.holds(*table) && !is_purged(table)) else { return Ok(()) };
+
+    if log.vote().is_none_or(|vote| vote.term < table.term) {
+        // No entry may be newer than the vote. A node may always vote for itself in a term that it has not seen.
+        log.save_vote(Vote { term: table.term, voted_for: me.0, committed: false }).await?;
+    }
+    // The table's entry is committed, and this log lacks it. So each entry here is either in the table, or on a
+    // branch that will never be committed.
+    if log.last_id().is_some_and(|last| last.index >= table.index || last.term > table.term) {
+        log.truncate_after(None).await?;
+    }
+    log.purge(table).await?;
+    log.flush().await
 }
 
 /// Converts any range to a half-open one.
@@ -217,6 +236,24 @@ mod tests {
     async fn sent_from(start: u64) -> Vec<u64> {
         let entries = LogStore::new(purged_log().await).limited_get_log_entries(start, END).await;
         entries.expect("a sound log").iter().map(|entry| entry.log_id.index).collect()
+    }
+
+    #[tokio::test]
+    async fn the_log_keeps_only_entries_that_continue_the_table() {
+        let (me, later) = (MemberId(7), |index| LogId { term: 2, index });
+        // The table is behind the log, ahead of it, or on another branch that is shorter or longer.
+        for (table, last) in
+            [(id(6), id(END - 1)), (id(20), id(20)), (later(6), later(6)), (later(20), later(20))]
+        {
+            let log = purged_log().await;
+            let vote = Vote { term: 1, voted_for: 3, committed: true };
+            log.save_vote(vote).await.expect("a vote");
+            follow_table(&log, Some(table), me).await.expect("a sound disk");
+
+            assert_eq!(log.last_id(), Some(last), "table at {table}");
+            let own = Vote { term: 2, voted_for: me.0, committed: false };
+            assert_eq!(log.vote(), Some(if table.term == 1 { vote } else { own }), "table at {table}");
+        }
     }
 
     #[tokio::test]

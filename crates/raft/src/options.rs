@@ -5,7 +5,7 @@ use std::time::Duration;
 use openraft::SnapshotPolicy;
 
 use bellwether_base::proto::peer::{Header, Run};
-use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId, MemberName};
+use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId, MemberName, Term};
 
 use super::timing::Timing;
 
@@ -22,6 +22,9 @@ pub struct Options {
     pub me: MemberId,
     pub name: MemberName,
     pub run: Run,
+    /// The nonces of the runs before this one, oldest first, and the term in which this one began.
+    pub ancestors: Vec<u64>,
+    pub first_term: Term,
     /// The address at which this node expects to be reachable.
     pub url: String,
     /// The addresses for clients, if they do not use `url`.
@@ -45,6 +48,8 @@ impl Options {
             from: self.me.0,
             to: member.0,
             run: Some(self.run),
+            ancestors: self.ancestors.clone(),
+            first_term: self.first_term,
             url: self.url.clone(),
             client_urls: self.client_urls.clone(),
         }

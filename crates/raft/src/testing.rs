@@ -43,6 +43,8 @@ pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: W
         cluster: ClusterId(1),
         me: MemberId(ME),
         run: pb::Run { starts: 1, nonce: 1 },
+        ancestors: Vec::new(),
+        first_term: 0,
         name: Member::default().name,
         timing: Timing {
             heartbeat: LONG / 10,

@@ -14,6 +14,11 @@ const fn member(life: Life, about: &'static str) -> Terms {
 const PEER_CALLS: &[Call] = &[
     call("bellwether.peer.v1.Peer/Hello", &[], open("the identity of a node")),
     call("bellwether.peer.v1.Peer/Join", &[], open("a node with an empty disk asks to join the cluster")),
+    call(
+        "bellwether.peer.v1.Peer/CheckStart",
+        &[],
+        member(Life::Bounded, "asks whether a start would be accepted"),
+    ),
     call("bellwether.peer.v1.Peer/Register", &[], member(Life::Bounded, "a member reports its start")),
     call("bellwether.peer.v1.Peer/Append", &[], member(Life::Client, "log entries, in order")),
     call(
@@ -32,6 +37,11 @@ const PEER_CALLS: &[Call] = &[
         "bellwether.peer.v1.Peer/InstallSnapshot",
         &[],
         member(Life::Client, "sends a snapshot of all data"),
+    ),
+    call(
+        "bellwether.peer.v1.Peer/FetchSnapshot",
+        &[],
+        member(Life::Client, "asks for a snapshot, to repair a damaged table"),
     ),
     call("bellwether.peer.v1.Peer/StateHash", &[], member(Life::Bounded, "compares the data of two members")),
     call(

@@ -83,17 +83,19 @@ fn fit_connections(config: &mut Config) {
 }
 
 /// Runs until `stop` is ready, then drains. An error says why the node could not continue.
-pub async fn run_in(config: Config, world: World, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub async fn run_in(mut config: Config, world: World, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
     let mut stop = pin!(stop);
     // Always the same thread: it gives up the ports before it binds them again.
     let accepting = world.threads.next_serving();
     loop {
-        let (ports, config) = Ports::open(&config, &world, &accepting).await?;
+        // A port that the system has chosen stays the same when the node starts again.
+        let ports;
+        (ports, config) = Ports::open(&config, &world, &accepting).await?;
         introduce(&config);
-        let (of_node, metrics) = (world.clone(), ports.metrics.clone());
+        let metrics = ports.metrics.clone();
         let opening = async {
             take_over(&config, &world).await?;
-            world.workers.run_blocking(move || Node::open(config, of_node, metrics)).await?
+            Node::open_or_repair(config.clone(), world.clone(), metrics).await
         };
         let node = tokio::select! { biased;
             node = opening => node?,
@@ -105,8 +107,9 @@ pub async fn run_in(config: Config, world: World, stop: impl Future<Output = ()>
         };
         match run_once(&node, ports, &world, stop.as_mut()).await? {
             End::Stopped => return Ok(()),
-            End::StartAfresh => tracing::info!("Starting again"),
+            End::StartAfresh => node.close().await?,
         }
+        tracing::info!("Starting again");
     }
 }
 
@@ -271,11 +274,15 @@ async fn run_once(
     let _keys = keys.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
     let mut serving = pin!(serving.map(|ended| ended.map_err(io::Error::other).flatten()));
     let mut running = pin!(node.run());
-    tokio::select! { biased;
-        exit = &mut running => return ended(exit),
+    let end = tokio::select! { biased;
+        () = node.until_damaged() => End::StartAfresh,
+        exit = &mut running => return ended(exit, End::StartAfresh),
         served = &mut serving => return Err(served.err().map_or_else(|| anyhow::anyhow!("the server ended"), Into::into)),
-        () = stop => tracing::info!("Stopping: draining requests"),
-    }
+        () = stop => {
+            tracing::info!("Stopping: draining requests");
+            End::Stopped
+        }
+    };
     let draining = async {
         node.drain().await;
         drop(close);
@@ -289,17 +296,21 @@ async fn run_once(
         }
     };
     tokio::select! { biased;
-        exit = &mut running => return ended(exit),
+        exit = &mut running => return ended(exit, end),
         drained = draining => drained?,
     }
     node.stop().await;
-    tracing::info!("Stopped");
-    Ok(End::Stopped)
+    if matches!(end, End::Stopped) {
+        node.close().await?;
+        tracing::info!("Stopped");
+    }
+    Ok(end)
 }
 
-fn ended(exit: Exit) -> anyhow::Result<End> {
+/// `wanted` is the end for a node that could start again. One that was told to stop does not.
+fn ended(exit: Exit, wanted: End) -> anyhow::Result<End> {
     match exit {
-        Exit::StartAfresh => Ok(End::StartAfresh),
+        Exit::StartAfresh => Ok(wanted),
         Exit::Failed(why) => Err(anyhow::anyhow!(why)),
     }
 }

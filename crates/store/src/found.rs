@@ -1,12 +1,14 @@
 //! The table as a start finds it: read and checked, but not changed, so that the node can still refuse it.
 
 use std::io;
+use std::sync::Arc;
 
 use super::check;
 use super::checkpoint::{self, Checkpoint};
 use super::table::STATE_FILE;
 use super::types::AppliedState;
-use bellwether_base::env::{Disk, Workers};
+use super::verified::Verified;
+use bellwether_base::env::{Disk, File, Workers};
 use bellwether_base::types::Revision;
 
 pub struct FoundTable {
@@ -15,6 +17,20 @@ pub struct FoundTable {
     /// Whether this state came as a snapshot from a leader, and no entry was applied since.
     pub is_received: bool,
     pub(super) checkpoint: io::Result<Option<Checkpoint>>,
+    /// The file, with the sums of the pages that the check has confirmed.
+    pub(super) file: Arc<Verified>,
+}
+
+/// The error inside an [`io::Error`] that says that the table has wrong contents, or that a read of it has failed.
+/// Unlike other errors, such as a missing permission or a newer format, a new table would end it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct DamagedTable(pub String);
+
+impl DamagedTable {
+    pub fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.is::<Self>())
+    }
 }
 
 impl FoundTable {
@@ -23,15 +39,20 @@ impl FoundTable {
         if !disk.list("")?.iter().any(|name| name == STATE_FILE) {
             return Ok(None);
         }
-        let file = disk.open(STATE_FILE, false)?;
+        let file = Arc::new(Verified::new(disk.open(STATE_FILE, false)?));
+        let checked: Arc<dyn File> = file.clone();
         let (checkpoint, meta) =
-            workers.both("checkpoint", || checkpoint::read(disk), || check::read(&file))?;
-        let meta = meta?;
+            workers.both("checkpoint", || checkpoint::read(disk), || check::read(&checked))?;
+        let meta = meta.map_err(|error| match error.kind() {
+            io::ErrorKind::Unsupported => error,
+            kind => io::Error::new(kind, DamagedTable(error.to_string())),
+        })?;
         Ok(Some(Self {
             applied: meta.applied(),
             revision: meta.revision,
             is_received: meta.is_received,
             checkpoint,
+            file,
         }))
     }
 }

@@ -31,6 +31,9 @@
 //!
 //! On open, the index is rebuilt from the table, or from a `checkpoint` and the rows after it.
 //!
+//! Every page that leaves the table is `verified`, and a `scrub` reads those that nobody asks for. A store that
+//! has found [damage](Store::damage_found) writes nothing any more, and the next start can [`repair`] the table.
+//!
 //! `times` knows when each revision was made.
 //!
 //! A `snapshot` is the table after one flush, as a stream of bytes for another member. A `backup`
@@ -49,6 +52,7 @@
 
 mod alarms;
 mod apply;
+mod backend;
 mod backup;
 mod check;
 mod checkpoint;
@@ -68,9 +72,11 @@ mod range;
 mod read;
 mod rebuild;
 mod recent;
+pub mod repair;
 mod reply;
 mod row;
 mod scan;
+mod scrub;
 mod snapshot;
 mod sort;
 mod state;
@@ -81,6 +87,7 @@ mod times;
 mod txn;
 mod types;
 mod users;
+mod verified;
 mod wire;
 mod worker;
 
@@ -100,10 +107,11 @@ use tokio::time::Instant;
 pub use alarms::{RaisedAlarm, grows};
 pub use backup::{BACKUP_VERSION, Backup, BackupFile, BackupSource, HashCheck, Restored};
 pub use follow::HistoryReader;
-pub use found::FoundTable;
+pub use found::{DamagedTable, FoundTable};
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
+pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
 pub use times::Times;
 pub use types::{
@@ -169,10 +177,10 @@ impl Store {
     ) -> io::Result<Self> {
         disk.remove(snapshot::INCOMING_FILE)?;
         disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
-        let checkpoint = found.map_or(Ok(None), |found| found.checkpoint);
-        let table = Table::open(&disk, recent_bytes)?;
+        let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
+        let table = Table::open(&disk, file, recent_bytes)?;
         let state = StoreState::open(Arc::new(table.view()?), checkpoint, workers)?;
-        let shared = Arc::new(SharedStore::new(state, disk, metrics));
+        let shared = Arc::new(SharedStore::new(state, disk, table.damage.clone(), metrics));
         if shared.state.read().view.meta.needs_sweep() {
             shared.schedule();
         }
@@ -264,6 +272,22 @@ impl Store {
     /// The error that has ended the store, if there is one.
     pub fn failure(&self) -> Option<io::Error> {
         self.inner.shared.check().err()
+    }
+
+    /// The first sign that the table cannot be trusted. From then on, nothing is flushed, and whatever needs the
+    /// table's file fails. Entries that do not need it are still applied, so that the node can hand over in order.
+    pub fn damage_found(&self) -> Option<String> {
+        self.inner.shared.damage.get()
+    }
+
+    /// Returns as soon as [`Store::damage_found`] has a result.
+    pub async fn until_damaged(&self) -> String {
+        self.inner.shared.damage.found().await
+    }
+
+    /// Begins a pass that verifies the whole file of the table.
+    pub fn scrub(&self) -> Scrub {
+        Scrub { shared: self.inner.shared.clone(), next_page: 0 }
     }
 
     pub fn applied(&self) -> AppliedState {

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
+use super::backend::Damage;
 use super::checkpoint::Checkpoint;
 use super::hash::Marks;
 use super::idempotency::Answers;
@@ -198,6 +199,7 @@ pub(super) struct SharedStore {
     /// The first fatal error of this store. After an error, nothing is applied or flushed any more:
     /// a table that missed one write must not get the next one.
     failed: OnceLock<(io::ErrorKind, String)>,
+    pub damage: Damage,
     /// The log's durable index plus one, or 0 if nothing is durable.
     log_durable_end: AtomicU64,
     /// Wakes the timer that triggers the worker. `scheduled` is true once the timer was woken.
@@ -223,13 +225,14 @@ pub(super) struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(state: StoreState, disk: Arc<dyn Disk>, metrics: Arc<Metrics>) -> Self {
+    pub fn new(state: StoreState, disk: Arc<dyn Disk>, damage: Damage, metrics: Arc<Metrics>) -> Self {
         Self {
             auth_revision: AtomicU64::new(state.applied.users.auth_revision()),
             state: RwLock::new(state),
             disk,
             metrics,
             failed: OnceLock::new(),
+            damage,
             log_durable_end: AtomicU64::new(0),
             wake: Notify::new(),
             behind: Notify::new(),

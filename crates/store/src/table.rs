@@ -16,6 +16,7 @@ use redb::{CursorMut, Database, Durability, OwnedRange, ReadOnlyTable, ReadableD
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
 use super::alarms::{Alarms, StoredAlarm};
+use super::backend::{Backend, Damage};
 use super::idempotency::AnswerHead;
 use super::part::Part;
 use super::recent::RecentRows;
@@ -24,6 +25,7 @@ use super::sweep::Sweep;
 use super::times::Moment;
 use super::types::{AppliedMembership, AppliedState, KeyValue, Lease};
 use super::users::Users;
+use super::verified::Verified;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
 pub(super) use bellwether_base::error::invalid;
@@ -287,41 +289,12 @@ pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
     }
 }
 
-/// Gives redb access to its file through our disk interface.
-#[derive(Debug)]
-struct Backend {
-    file: Arc<dyn File>,
-    /// True while a new table is filled. redb's syncs are then skipped, because no reader sees the
-    /// table before it is complete.
-    is_filling: Arc<AtomicBool>,
-}
-
-impl redb::StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_at(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        if self.is_filling.load(Ordering::Acquire) { Ok(()) } else { self.file.sync() }
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_at(offset, data)
-    }
-}
-
 /// The open database. Only the store's worker writes to it.
 pub(super) struct Table {
     db: Arc<Database>,
-    file: Arc<dyn File>,
+    file: Arc<Verified>,
+    /// Shared with the tables that replace this one.
+    pub damage: Damage,
     is_filling: Arc<AtomicBool>,
     recent: Arc<RecentRows>,
     /// Dropped after `db`: a database writes when it closes, and the disk may hold the lock against
@@ -336,16 +309,16 @@ pub(super) fn builder(cache_bytes: usize) -> redb::Builder {
 }
 
 impl Table {
-    /// Opens `state.redb`, or makes it if it does not exist, and removes what a crash left.
-    /// `recent_bytes` is the memory for rows that were read recently.
-    pub fn open(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
-        disk.remove(NEW_STATE_FILE)?;
-        if disk.list("")?.iter().any(|name| name == STATE_FILE) {
-            let table = Self::on(disk, disk.open(STATE_FILE, false)?, recent_bytes)?;
+    /// Opens `state.redb`, which `check` has read through `checked`, or makes it if it does not exist. Removes
+    /// what a crash left. `recent_bytes` is the memory for rows that were read recently.
+    pub fn open(disk: &Arc<dyn Disk>, checked: Option<Arc<Verified>>, recent_bytes: u64) -> io::Result<Self> {
+        if let Some(file) = checked {
+            disk.remove(NEW_STATE_FILE)?;
+            let table = Self::on(disk, file, recent_bytes, Damage::default())?;
             table.upgrade()?;
             return Ok(table);
         }
-        let table = Self::create_new(disk, recent_bytes)?;
+        let table = Self::in_empty(disk, recent_bytes)?;
         let empty = Meta::new(&AppliedState::default(), 1, 0, Sweep::default(), 0);
         table.write(|_| Ok((empty.in_new_table(), ())))?;
         table.publish()?;
@@ -353,10 +326,10 @@ impl Table {
     }
 
     /// Makes the first table of a directory. The table is invisible until [`Table::publish`].
-    pub fn in_empty(disk: &Arc<dyn Disk>) -> io::Result<Self> {
+    pub fn in_empty(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
         match disk.list("")?.iter().any(|name| name == STATE_FILE) {
             true => Err(io::Error::new(io::ErrorKind::AlreadyExists, "the directory already contains data")),
-            false => Self::create_new(disk, 0),
+            false => Self::create_new(disk, recent_bytes, Damage::default()),
         }
     }
 
@@ -383,14 +356,14 @@ impl Table {
 
     /// Makes an empty database beside the current one. The new one is invisible until
     /// [`Table::publish`].
-    fn create_new(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
+    pub fn create_new(disk: &Arc<dyn Disk>, recent_bytes: u64, damage: Damage) -> io::Result<Self> {
         disk.remove(NEW_STATE_FILE)?;
-        Self::on(disk, disk.open(NEW_STATE_FILE, true)?, recent_bytes)
+        Self::on(disk, Arc::new(Verified::new(disk.open(NEW_STATE_FILE, true)?)), recent_bytes, damage)
     }
 
     /// Makes an empty table that will replace this one.
     pub fn successor(&self) -> io::Result<Self> {
-        Self::create_new(&self.disk, self.recent.room())
+        Self::create_new(&self.disk, self.recent.room(), self.damage.clone())
     }
 
     /// Replaces the old database with this new one, which must be committed.
@@ -399,12 +372,12 @@ impl Table {
         self.disk.sync_dir("")
     }
 
-    fn on(disk: &Arc<dyn Disk>, file: Arc<dyn File>, recent_bytes: u64) -> io::Result<Self> {
+    fn on(disk: &Arc<dyn Disk>, file: Arc<Verified>, recent_bytes: u64, damage: Damage) -> io::Result<Self> {
         let is_filling = Arc::new(AtomicBool::new(false));
-        let backend = Backend { file: file.clone(), is_filling: is_filling.clone() };
+        let backend = Backend { file: file.clone(), damage: damage.clone(), is_filling: is_filling.clone() };
         let db = builder(CACHE_BYTES).create_with_backend(backend);
         let (db, recent) = (Arc::new(db.map_err(redb_error)?), Arc::new(RecentRows::new(recent_bytes)));
-        Ok(Self { db, file, is_filling, recent, disk: disk.clone() })
+        Ok(Self { db, file, damage, is_filling, recent, disk: disk.clone() })
     }
 
     /// Removes a row from the cache, so that the next read takes it from the table.
@@ -499,7 +472,7 @@ pub(super) struct View {
     times: ReadOnlyTable<u64, (u64, u64, u64)>,
     pub meta: Meta,
     pub recent: Arc<RecentRows>,
-    file: Arc<dyn File>,
+    pub file: Arc<Verified>,
     /// Dropped after `rows`: the transaction must end before its database closes, and the database
     /// must close before the disk is released.
     _db: Arc<Database>,

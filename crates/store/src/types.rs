@@ -40,7 +40,8 @@ impl ReadError {
         match self {
             Self::Compacted { oldest } => Error::Compacted { asked, oldest },
             Self::Future { current } => Error::FutureRevision { asked, current },
-            Self::Failed(why) => Error::Failed { why },
+            // Nothing was changed, and another node has the data.
+            Self::Failed(why) => Error::NotReady { why: format!("this node cannot read its data: {why}") },
         }
     }
 }

@@ -19,7 +19,7 @@ use super::rebuild::{self, Rebuilding};
 use super::snapshot::{INCOMING_FILE, ReceivedSnapshot};
 use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
-use super::table::{Meta, STATE_FILE, Table, View};
+use super::table::{Meta, STATE_FILE, Table, View, invalid};
 use super::tail::TailEntry;
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
@@ -121,10 +121,15 @@ impl Flusher {
         }
     }
 
-    /// Runs `work` unless the store has failed. If `work` fails, the store has failed.
+    /// Runs `work` unless the store has failed or the table is damaged. If `work` fails for another reason than
+    /// damage, the store has failed.
     pub(super) fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         self.shared.check()?;
-        work(self).map_err(|error| self.shared.fail(error))
+        let damage = self.table.damage.clone();
+        if let Some(why) = damage.get() {
+            return Err(invalid(why));
+        }
+        work(self).map_err(|error| damage.get().map_or_else(|| self.shared.fail(error), invalid))
     }
 
     /// Writes all entries that the log has on disk to the table. A mark ends a transaction. So on

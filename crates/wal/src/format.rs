@@ -214,10 +214,12 @@ pub(super) fn put_entry(buffer: &mut Vec<u8>, id: LogId, kind: EntryKind, payloa
 pub(super) fn entry_is_sound(record: &[u8], id: LogId) -> bool {
     let Some((header, payload)) = record.split_at_checked(ENTRY_HEADER_BYTES) else { return false };
     let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..24]), payload);
-    header[0] == TAG_ENTRY
-        && u64_at(header, 8) == id.term
-        && u64_at(header, 16) == id.index
-        && u32_at(header, 24) == crc
+    is_entry(header, id) && u32_at(header, 24) == crc
+}
+
+/// Whether this is the header of the entry with this id.
+pub(super) fn is_entry(header: &[u8], id: LogId) -> bool {
+    header[0] == TAG_ENTRY && u64_at(header, 8) == id.term && u64_at(header, 16) == id.index
 }
 
 pub(super) fn put_vote(buffer: &mut Vec<u8>, vote: Vote) {

@@ -55,6 +55,7 @@ use bellwether_base::env::{Disk, Worker, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Term};
 use flush::{Flusher, MakeSpare, Wake};
+pub use read::Landmark;
 use read::Plan;
 pub use recover::FoundLog;
 pub use segment::is_own_file;
@@ -238,6 +239,16 @@ impl Log {
     pub fn read(&self, range: Range<LogIndex>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let plan = Plan::new(&self.0.state.lock(), range, max_bytes)?;
         plan.read()
+    }
+
+    /// Whether the log holds the entry with this id.
+    pub fn holds(&self, id: LogId) -> bool {
+        self.0.state.lock().contents.slot(id.index).is_some_and(|slot| slot.term == id.term)
+    }
+
+    /// The place of the last durable entry, by which a later look can tell whether the log was overwritten.
+    pub fn landmark(&self) -> Option<Landmark> {
+        Landmark::newest(&self.0.state.lock())
     }
 
     /// The heads of the last `count` entries, or of all entries if the log holds fewer.

@@ -102,6 +102,45 @@ impl Plan {
     }
 }
 
+/// The place on disk of an entry that was synced.
+pub struct Landmark {
+    id: LogId,
+    segment: u64,
+    file: Arc<dyn File>,
+    offset: u64,
+}
+
+impl Landmark {
+    /// The place of the last durable entry, if the log holds one.
+    pub(super) fn newest(state: &LogState) -> Option<Self> {
+        let id = state.durable_id()?;
+        let slot = state.contents.slot(id.index)?;
+        let place = state.frames.get(slot.frame)?;
+        let file = state.segments.get(&place.segment)?.file.clone();
+        Some(Self { id, segment: place.segment, file, offset: place.offset + u64::from(slot.at) })
+    }
+
+    /// Fails if the entry is not there any more, because somebody has written over the segment. The log itself never
+    /// does that, not even when it truncates or purges the entry.
+    pub fn check(&self) -> io::Result<()> {
+        let is_there = || {
+            let mut header = [0; ENTRY_HEADER_BYTES];
+            match self.file.read_at(self.offset, &mut header) {
+                Ok(()) => format::is_entry(&header, self.id),
+                // A read that fails proves nothing about the contents.
+                Err(error) => error.kind() != io::ErrorKind::UnexpectedEof,
+            }
+        };
+        if is_there() {
+            return Ok(());
+        }
+        // Appends bypass the kernel's cache, so only the disk can prove that the entry is gone.
+        self.file.forget_cached(0, self.offset + MAX_RUN_BYTES);
+        let why = format!("entry {} was written here, and is gone", self.id);
+        if is_there() { Ok(()) } else { Err(damaged(&segment_path(self.segment), self.offset, &why)) }
+    }
+}
+
 impl Run {
     fn takes(&self, record: &Range<u64>) -> bool {
         record.start >= self.bytes.end

@@ -82,6 +82,21 @@ impl FoundLog {
         self.reading.contents.purged()
     }
 
+    /// Whether this log proves that the entry with this id is not committed, because another one is.
+    pub fn contradicts(&self, id: LogId) -> bool {
+        let contents = &self.reading.contents;
+        match contents.committed() {
+            None => false,
+            // Terms never go down along a log.
+            Some(committed) if committed.index < id.index => id.term < committed.term,
+            Some(_) => {
+                let purged = contents.purged().filter(|purged| purged.index == id.index);
+                let term = contents.slot(id.index).map(|slot| slot.term).or(purged.map(|purged| purged.term));
+                term.is_some_and(|term| term != id.term)
+            }
+        }
+    }
+
     /// Cuts a torn end off, or makes the first segment if the log is missing.
     pub(super) fn recover(
         self,

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use turmoil::Sim;
 
 use crate::environment::Environment;
+use crate::harm::{Harm, When, knows_later_start};
 use crate::lab::Lab;
 use crate::operator::add_member;
 use crate::plan::{Fault, Plan, PowerCut, Sleep, Whom, ms};
@@ -28,6 +29,11 @@ const PORT: u16 = 4000;
 const LOG_SEGMENT_BYTES: u64 = 64 * 1024;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 150;
 const LOG_KEEP_ENTRIES: u64 = 50;
+const SCRUB_INTERVAL_MS: u64 = 1000;
+/// The time after which a supervisor starts a node again that has ended with an error.
+const SUPERVISOR_PAUSE: Duration = Duration::from_millis(500);
+/// The host on which a copy of a node's directory may run.
+const CLONE_HOST: &str = "clone";
 /// The newest format of log entries that a node reads while it acts as an older version.
 const OLDER_FORMAT: u32 = 3;
 /// Limit of the operations that a disk still does after its crash was decided: several batches.
@@ -80,6 +86,11 @@ struct Machine {
     is_older: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
     joins: Cell<bool>,
+    harm: Cell<Harm>,
+    /// The message with which the process has just ended, until the supervisor has seen it.
+    ended_with: RefCell<Option<String>>,
+    /// How often a process has ended with an error on this disk.
+    ends: Cell<u32>,
     failures: Failures,
     tally: Tally,
 }
@@ -117,6 +128,8 @@ pub struct Cluster<'a> {
     lab: Rc<Lab>,
     /// The time at which each node starts again by itself.
     returns_at: Vec<Option<Duration>>,
+    /// A copy of one node's directory.
+    copy: Option<FakeDisk>,
     tally: Tally,
 }
 
@@ -139,6 +152,7 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("log-segment-bytes", LOG_SEGMENT_BYTES.to_string()),
         ("snapshot-every-entries", SNAPSHOT_EVERY_ENTRIES.to_string()),
         ("log-keep-entries", LOG_KEEP_ENTRIES.to_string()),
+        ("scrub-interval-ms", SCRUB_INTERVAL_MS.to_string()),
     ];
     let flags = settings.iter().map(|(name, value)| format!("--{name}={value}"));
     let lab = plan.lab.then(|| "--lab".to_owned());
@@ -164,6 +178,9 @@ impl<'a> Cluster<'a> {
                 // An operator adds only nodes with the newest version.
                 is_older: Cell::new(plan.begins_older && node < plan.founders()),
                 joins: Cell::default(),
+                harm: Cell::default(),
+                ended_with: RefCell::default(),
+                ends: Cell::default(),
                 failures: failures.clone(),
                 tally: tally.clone(),
             })
@@ -189,6 +206,7 @@ impl<'a> Cluster<'a> {
             sleepers: vec![None; nodes],
             lab,
             returns_at: vec![None; nodes],
+            copy: None,
             tally: tally.clone(),
         };
         if let Some(PowerCut { node, after_operations, wipe, down_for }) = plan.power_cut {
@@ -232,6 +250,78 @@ impl<'a> Cluster<'a> {
             }),
             Fault::Skew(whom, ms) => {
                 self.each_running(whom, "skew", |me, node| me.machines[node].clock.set_skew_ms(ms));
+            }
+            Fault::Rot(node, files) => {
+                let has_struck = files.rot(&self.machines[node].disk.borrow(), &mut self.rng);
+                let kind = if files.harm() == Harm::Table { "table rotted" } else { "other file rotted" };
+                self.note_harm(node, files.harm(), has_struck.then_some(kind));
+            }
+            Fault::FailRead(node, files) => {
+                let has_struck = files.fail_read(&self.machines[node].disk.borrow(), &mut self.rng);
+                self.note_harm(node, files.harm(), has_struck.then_some("read failed"));
+            }
+            Fault::Delete(node) => {
+                self.machines[node].disk.borrow().delete_all();
+                self.note_harm(node, Harm::Directory, Some("directory deleted"));
+            }
+            Fault::Copy(node) => {
+                // A node serves local reads from a directory that was stopped cleanly before it asks anybody.
+                let copy = self.machines[node].disk.borrow().copy();
+                self.copy = copy.contents("AT_REST").is_none().then_some(copy);
+            }
+            Fault::RollBack(node, when) => self.roll_back(node, when),
+            Fault::Clone(node, when) => self.start_clone(node, when),
+        }
+    }
+
+    /// `kind` is `None` if the fault has found nothing to strike.
+    fn note_harm(&self, node: usize, harm: Harm, kind: Option<&'static str>) {
+        let Some(kind) = kind else { return };
+        self.tally.add(kind);
+        self.machines[node].harm.update(|known| known.max(harm));
+    }
+
+    /// A disk with the copy of this node's directory, if there is one that may be used now.
+    fn usable_copy(&self, node: usize, when: When) -> Option<FakeDisk> {
+        let copy = self.copy.as_ref()?;
+        let mut others = self.machines.iter().filter(|machine| machine.node != node);
+        let is_known = others.all(|machine| knows_later_start(&machine.disk.borrow(), copy));
+        (is_known || when == When::Always).then(|| copy.copy())
+    }
+
+    fn roll_back(&mut self, node: usize, when: When) {
+        let Some(copy) = self.usable_copy(node, when) else { return };
+        self.crash(node, false);
+        self.machines[node].change_disk(copy);
+        self.note_harm(node, Harm::RolledBack, Some("rolled back"));
+        self.returns_at[node] = Some(self.sim.elapsed() + SHORTEST_OUTAGE);
+    }
+
+    fn start_clone(&mut self, node: usize, when: When) {
+        let Some(copy) = self.usable_copy(node, when) else { return };
+        self.tally.add("cloned");
+        let machine = self.machines[node].clone();
+        self.sim.host(CLONE_HOST, move || machine.clone().run_clone(copy.clone()));
+    }
+
+    /// Starts each node again that has ended with an error, as systemd and Kubernetes do. An operator steps in if a
+    /// harmed directory is refused again and again.
+    fn supervise(&mut self) {
+        for node in 0..self.nodes() {
+            let machine = self.machines[node].clone();
+            let Some(why) = machine.ended_with.take() else { continue };
+            self.tally.add("supervisor");
+            // The process is gone before anything that it has left running can write.
+            machine.disk.borrow().kill();
+            self.sim.crash(host(node));
+            (self.power[node], self.sleepers[node]) = (Power::Off, None);
+            self.returns_at[node] = Some(self.sim.elapsed() + SUPERVISOR_PAUSE);
+
+            machine.ends.update(|ends| ends + 1);
+            if machine.harm.get().needs_operator(machine.ends.get(), &why) {
+                trace::event(|| format!("the operator moves the directory of {} aside", host(node)));
+                self.tally.add("moved aside");
+                machine.lose_disk();
             }
         }
     }
@@ -399,6 +489,7 @@ impl<'a> Cluster<'a> {
     pub fn step(&mut self) -> Result<bool, String> {
         let ended = self.sim.step().map_err(|error| error.to_string())?;
         self.cut_power_if_due();
+        self.supervise();
         self.wake_if_due();
         for node in 0..self.nodes() {
             if self.returns_at[node].is_some_and(|at| at <= self.sim.elapsed()) {
@@ -469,18 +560,21 @@ impl Machine {
     }
 
     fn lose_disk(&self) {
-        let lost = self.disk.replace(FakeDisk::new());
-        self.lost_disks.borrow_mut().push(lost.stats());
+        self.change_disk(FakeDisk::new());
     }
 
-    /// Runs one process. Returns true if the node ended because it was removed.
-    async fn run_once(&self) -> bool {
-        let terminate = Arc::new(Notify::new());
-        self.terminate.replace(terminate.clone());
-        let disk = self.disk.borrow().clone();
+    fn change_disk(&self, disk: FakeDisk) {
+        let lost = self.disk.replace(disk);
+        self.lost_disks.borrow_mut().push(lost.stats());
+        self.harm.take();
+        self.ends.take();
+    }
+
+    /// Runs the node on this disk until it ends, or until `stop` is ready.
+    async fn serve(&self, disk: &FakeDisk, stop: impl Future<Output = ()>) -> Result<(), String> {
         let world = World {
             net: Arc::new(NodeNet::new(self.node, self.environment.clone())),
-            disk: Arc::new(disk.clone()),
+            disk: Arc::new(disk.boot()),
             etcd: None,
             clock: Arc::new(self.clock.clone()),
             workers: Workers::Tasks { delay: sync_delay },
@@ -492,19 +586,41 @@ impl Machine {
         if self.is_older.get() {
             config.newest_format = OLDER_FORMAT;
         }
-        let ended = bellwether_server::serve::run_in(config, world, terminate.notified()).await;
-        let Err(why) = ended else {
+        let ended =
+            bellwether_server::serve::run_in(config, world, stop).await.map_err(|why| format!("{why:#}"));
+        ended.inspect_err(|why| trace::event(|| format!("the node ended: {why}")))
+    }
+
+    /// Runs one process. Returns true if the node ended because it was removed.
+    async fn run_once(&self) -> bool {
+        let terminate = Arc::new(Notify::new());
+        self.terminate.replace(terminate.clone());
+        let disk = self.disk.borrow().clone();
+        let Err(why) = self.serve(&disk, terminate.notified()).await else {
             trace::event(|| "the node stopped".to_owned());
             return false;
         };
-        trace::event(|| format!("the node ended: {why:#}"));
+
         // After a power cut, the messages of the process do not count.
-        if !disk.stopped() && why.to_string().contains("was removed from cluster") {
-            return true;
-        }
         if !disk.stopped() {
-            self.failures.borrow_mut().push(format!("{} ended: {why:#}", self.config.name));
+            if why.contains("was removed from cluster") {
+                return true;
+            }
+            let failure = format!("{} ended: {why}", self.config.name);
+            if !self.harm.get().explains(&why) && !self.failures.borrow().contains(&failure) {
+                self.failures.borrow_mut().push(failure);
+            }
+            self.ended_with.replace(Some(why));
         }
         std::future::pending().await
+    }
+
+    /// Runs a forgotten copy of this machine under a supervisor of its own. It must never disturb the original.
+    async fn run_clone(self: Rc<Self>, disk: FakeDisk) -> turmoil::Result {
+        loop {
+            let _ = self.serve(&disk, std::future::pending()).await;
+            disk.kill();
+            tokio::time::sleep(SUPERVISOR_PAUSE).await;
+        }
     }
 }

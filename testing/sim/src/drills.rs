@@ -11,6 +11,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use crate::environment::{Environment, NEAR_MS};
+use crate::harm::{Files, When};
 use crate::history::{self, Report};
 use crate::plan::{self, Fault, Plan, Removals, Sleep, Spoilt, Whom, ms, name, plan_rng};
 use crate::world::SyncTimes;
@@ -146,8 +147,57 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
             (plan.late_nodes, plan.interrupts_joins) = (1, true);
             plan.starts.push(ms(rng.random_range(FOUNDED..6000)));
         }
+        Bug::HigherCountPasses => {
+            // Only the first two nodes have the last writes. The copy of the second one starts twice before it meets
+            // the third, which knows of a later start.
+            let apart = [(4500, Fault::Partition(Whom::Node(2))), (6500, Fault::Partition(Whom::Node(0)))];
+            let restart = |at| [(at, Fault::Crash(Whom::Node(1))), (at + 400, Fault::Restart)];
+            let copy = [(FOUNDED, Fault::Copy(1)), (6500, Fault::RollBack(1, When::AllKnowBetter))];
+            script(&mut plan, [apart, copy, restart(2600), restart(7000), heal_all_but_first(8000)].concat());
+        }
+        Bug::RefusalForgotten => {
+            // The copy is from the last run, so only the leader can tell. It is gone when the copy starts again.
+            let copy = [(FOUNDED, Fault::Copy(1)), (5000, Fault::RollBack(1, When::Always))];
+            let apart = [(3000, Fault::Partition(Whom::Node(2)))];
+            script(&mut plan, [&copy[..], &apart, &heal_all_but_first(6000)].concat());
+        }
+        Bug::StartNotChecked => {
+            // A clone from the last run starts while the original is down. The leader can tell, the third node cannot.
+            let down = [(4500, Fault::Crash(Whom::Node(1))), (7000, Fault::Restart)];
+            script(
+                &mut plan,
+                [down, [(FOUNDED, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))]].concat(),
+            );
+        }
+        Bug::PagesNotVerified | Bug::DamageIgnored => {
+            // After a clean stop, the node reads its rows from the disk instead of a cache.
+            let restart = [(6000, Fault::Stop(Whom::Node(1))), (6500, Fault::Restart)];
+            script(&mut plan, [&restart[..], &[(6510, Fault::Rot(1, Files::Values))]].concat());
+        }
+        Bug::NeverScrubbed => {
+            // The tables rot one after the other, behind their caches. A blackout brings all damage to light at once.
+            plan.ends = ms(18_000);
+            let rot = (0..3).map(|node| (5000 + 3500 * node as u64, Fault::Rot(node, Files::Values)));
+            script(&mut plan, rot.chain([(16_000, Fault::Crash(Whom::All))]).collect());
+        }
+        Bug::DirectoryNotWatched => {
+            // There is time for each node to rejoin, but only if it notices the loss.
+            let deleted = [(FOUNDED, Fault::Delete(1)), (6500, Fault::Delete(2))];
+            script(&mut plan, [&deleted[..], &[(10_500, Fault::Crash(Whom::All))]].concat());
+        }
     }
     plan
+}
+
+/// Adds faults at fixed times, in milliseconds, and lets the first node lead whenever it can.
+fn script(plan: &mut Plan, faults: Vec<(u64, Fault)>) {
+    plan.election = "lowest-id";
+    plan.faults.extend(faults.into_iter().map(|(at, fault)| (ms(at), fault)));
+    plan.faults.sort_by_key(|(at, _)| *at);
+}
+
+fn heal_all_but_first(at: u64) -> [(u64, Fault); 2] {
+    [(at, Fault::Heal), (at, Fault::Partition(Whom::Node(0)))]
 }
 
 /// Cuts the power of all nodes repeatedly.

@@ -30,6 +30,8 @@ struct Log {
 pub struct Observer {
     nodes: usize,
     settling: Duration,
+    /// The node whose directory may be replaced by an older copy.
+    rolled_back: Option<usize>,
     /// Members that reported themselves as the leader in `/status`, by term.
     leaders: BTreeMap<u64, BTreeSet<String>>,
     logs: BTreeMap<String, Log>,
@@ -40,7 +42,14 @@ pub struct Observer {
 impl Observer {
     pub fn new(plan: &Plan) -> Self {
         let (leaders, logs, losses) = Default::default();
-        Self { nodes: plan.nodes(), settling: plan.settling, leaders, logs, losses }
+        Self {
+            nodes: plan.nodes(),
+            settling: plan.settling,
+            rolled_back: plan.rolled_back(),
+            leaders,
+            logs,
+            losses,
+        }
     }
 
     /// Observes the nodes until the clients have ended, and then judges.
@@ -74,6 +83,10 @@ impl Observer {
         let (member, last) = (status["memberId"].as_str(), status["lastLogIndex"].as_u64());
         // A node that starts does not know them yet.
         let (Some(member), Some(last)) = (member, last) else { return };
+        // An older copy has a shorter log, of course. It must only not be let in with it.
+        if self.rolled_back == Some(node) && status["ready"] != true {
+            return;
+        }
         let log = self.logs.entry(member.to_owned()).or_default();
         // The applied index may be newer than the last index of the same reply.
         if last < log.last && last < log.applied {

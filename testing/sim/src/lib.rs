@@ -2,6 +2,7 @@
 //!
 //! - A [`plan`] says which faults happen to the cluster, and when. A [`history`] runs the plan on a
 //!   [`cluster`] of machines.
+//! - [`harm`] is what happens to data directories behind the back of their nodes.
 //! - The [`environment`] is its network and its disks, and [`liveness`] bounds the time until a majority commits.
 //! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`judge`]
 //!   observes the nodes.
@@ -24,6 +25,7 @@ pub mod drills;
 pub mod environment;
 pub mod facts;
 pub mod guests;
+pub mod harm;
 pub mod history;
 pub mod http;
 pub mod judge;

@@ -10,6 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::MAX_AGONY;
 use crate::environment::{ANY_NETWORK_MS, Environment};
+use crate::harm::{Files, When};
 use crate::liveness::Commits;
 use crate::world::SyncTimes;
 
@@ -93,6 +94,18 @@ pub enum Fault {
     /// From now on, disks report syncs that they do not make. No history survives that. The fault tests
     /// whether the verdict notices it.
     Lie(Whom),
+    /// Flips bits in the files of this node, whether it runs or not.
+    Rot(usize, Files),
+    /// The next read of one of these files fails.
+    FailRead(usize, Files),
+    /// Deletes the directory of a running node.
+    Delete(usize),
+    /// Copies the directory of a running node, for the next two faults.
+    Copy(usize),
+    /// Cuts the power of this node, and starts it on the copy.
+    RollBack(usize, When),
+    /// Starts the copy of this node's directory on another machine, again and again.
+    Clone(usize, When),
 }
 
 /// The faults of messages on a bad link, in percent and milliseconds.
@@ -191,6 +204,22 @@ impl Plan {
         self.nodes() - self.late_nodes
     }
 
+    /// The node whose directory may be rolled back.
+    pub fn rolled_back(&self) -> Option<usize> {
+        self.faults
+            .iter()
+            .find_map(|(_, fault)| if let Fault::RollBack(node, _) = fault { Some(*node) } else { None })
+    }
+
+    /// Turns the loss of a disk into a crash, because the plan has another use for the failure that a cluster survives.
+    fn spare_disks(&mut self) {
+        for (_, fault) in &mut self.faults {
+            if let Fault::Wipe(whom) = *fault {
+                *fault = Fault::Crash(whom);
+            }
+        }
+    }
+
     /// A plan without nodes and faults, on the network that belongs to the seed.
     fn on_any_network(seed: u64) -> Self {
         let environment = Environment::draw(seed, ANY_NETWORK_MS);
@@ -264,11 +293,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
     if rng.random_bool(0.3) {
         plan.removals = Removals::AnyTime;
         // A removal leaves only two voters, and neither of them may lose its disk.
-        for (_, fault) in &mut plan.faults {
-            if let Fault::Wipe(whom) = *fault {
-                *fault = Fault::Crash(whom);
-            }
-        }
+        plan.spare_disks();
     }
     if plan.removals == Removals::None && rng.random_bool(0.3) {
         // Entries that older versions cannot read are written as soon as no node is an older version.
@@ -288,7 +313,44 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         plan.starts.extend((0..LATE_NODES).map(|_| early(&mut rng, length)));
     }
     plan.interrupts_joins = rng.random_bool(0.7);
+    if plan.removals == Removals::None && rng.random_bool(0.6) {
+        harm_one_directory(&mut plan, &mut rng);
+    }
     plan.must_recover()
+}
+
+/// Adds faults of one node's directory: some that the node must survive by itself, and one that may cost the directory.
+fn harm_one_directory(plan: &mut Plan, rng: &mut SmallRng) {
+    plan.spare_disks();
+    let node = rng.random_range(0..plan.founders());
+    let founded = plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS).min(plan.ends);
+    let mut add =
+        |share: f64, fault| plan.faults.push((founded + (plan.ends - founded).mul_f64(share), fault));
+
+    // A clean stop makes a later run than the copy's, and leaves a checkpoint and cold caches.
+    add(0.0, Fault::Copy(node));
+    add(0.01, Fault::Stop(Whom::Node(node)));
+    add(0.05, Fault::Restart);
+    add(rng.random_range(0.2..0.6), Fault::Clone(node, When::AllKnowBetter));
+    for _ in 0..4 {
+        let files = [Files::Table, Files::Values, Files::Index][rng.random_range(0..3)];
+        let fault = if rng.random_bool(0.7) { Fault::Rot } else { Fault::FailRead };
+        add(rng.random_range(0.05..1.0), fault(node, files));
+    }
+
+    let files = [Files::Log, Files::Small][rng.random_range(0..2)];
+    let worst = match rng.random_range(0..6) {
+        0..2 => Fault::RollBack(node, When::AllKnowBetter),
+        2..4 => Fault::Rot(node, files),
+        4 => Fault::FailRead(node, files),
+        _ => Fault::Delete(node),
+    };
+    let at = rng.random_range(0.3..0.8);
+    add(at, worst);
+    // Only a start reads all files.
+    add(at + 0.1, Fault::Crash(Whom::Node(node)));
+    add(at + 0.15, Fault::Restart);
+    plan.faults.sort_by_key(|(at, _)| *at);
 }
 
 /// A time in the first half of a campaign, after the quiet start.

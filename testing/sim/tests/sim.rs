@@ -111,6 +111,14 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
         "join interrupted",
         "permission revoked",
         "compaction",
+        "table rotted",
+        "other file rotted",
+        "read failed",
+        "directory deleted",
+        "rolled back",
+        "cloned",
+        "supervisor",
+        "moved aside",
     ] {
         assert!(fired.get(kind).is_some_and(|times| *times > 0), "no {kind} ever struck: {fired:?}");
     }

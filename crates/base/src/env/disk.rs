@@ -6,7 +6,7 @@
 use std::fmt::Debug;
 use std::fs::TryLockError;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -36,6 +36,12 @@ pub trait File: Send + Sync + Debug {
         self.write_at(offset, bytes)?;
         self.sync()
     }
+    /// A value that no other file has as long as this one is open. `None` if it is not known.
+    fn id(&self) -> Option<u128> {
+        None
+    }
+    /// Makes the next read of these bytes go to the disk instead of the kernel's cache, if that is possible.
+    fn forget_cached(&self, _offset: u64, _len: u64) {}
 }
 
 pub trait Disk: Send + Sync + 'static {
@@ -90,9 +96,25 @@ pub(super) fn files_in(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// The mode of the files of a new node. They contain all values and the password hashes.
+const PRIVATE_FILE: u32 = 0o600;
+
+/// Creates a directory unless it exists. Those who may read files with `file_mode` may also enter it. Missing
+/// directories above it get the usual mode, because they may be meant for more than this one.
+fn create_directory(dir: &Path, file_mode: u32) -> io::Result<()> {
+    if let Some(parent) = dir.parent() {
+        std::fs::create_dir_all(parent).map_err(cannot("create", dir))?;
+    }
+    let mode = file_mode | (file_mode & 0o444) >> 2;
+    std::fs::DirBuilder::new().recursive(true).mode(mode).create(dir).map_err(cannot("create", dir))
+}
+
 /// Real files, in a directory that is locked against a second process.
 pub struct RealDisk {
     root: PathBuf,
+    /// The mode of new files, which is that of the lock file. So a new directory is private, and one that others
+    /// may read stays readable.
+    file_mode: u32,
     /// Holds the lock, which the kernel releases when the process ends, however it ends.
     _lock: std::fs::File,
 }
@@ -100,11 +122,15 @@ pub struct RealDisk {
 impl RealDisk {
     /// Creates the directory if it is missing, and takes its lock.
     pub fn open(root: &Path) -> io::Result<Self> {
-        std::fs::create_dir_all(root).map_err(cannot("create", root))?;
+        create_directory(root, PRIVATE_FILE)?;
         let path = root.join(LOCK_FILE);
-        let lock = std::fs::File::create(&path).map_err(cannot("create", &path))?;
+        let mut options = std::fs::OpenOptions::new();
+        let lock = options.write(true).create(true).truncate(true).mode(PRIVATE_FILE).open(&path);
+        let lock = lock.map_err(cannot("create", &path))?;
         lock.try_lock().map_err(|error| not_locked(root, error))?;
-        Ok(Self { root: root.to_owned(), _lock: lock })
+
+        let file_mode = lock.metadata().map_err(cannot("read", &path))?.mode() & 0o666 | PRIVATE_FILE;
+        Ok(Self { root: root.to_owned(), file_mode, _lock: lock })
     }
 }
 
@@ -181,16 +207,29 @@ impl File for RealFile {
         self.write_at(offset, bytes)?;
         self.sync()
     }
+
+    fn id(&self) -> Option<u128> {
+        let known = self.file.metadata().ok()?;
+        Some(u128::from(known.dev()) << 64 | u128::from(known.ino()))
+    }
+
+    fn forget_cached(&self, offset: u64, len: u64) {
+        platform::forget_cached(&self.file, offset, len);
+    }
 }
 
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn File>> {
         let path = self.root.join(path);
-        if create && let Some(parent) = path.parent() {
-            std::fs::create_dir_all(parent).map_err(cannot("create", parent))?;
+        // The root is not made again: if it is gone, a file in a new one would only hide that.
+        if create
+            && let Some(parent) = path.parent().filter(|parent| *parent != self.root && self.root.is_dir())
+        {
+            create_directory(parent, self.file_mode)?;
         }
         let mut options = std::fs::OpenOptions::new();
-        let file = options.read(true).write(true).create(create).truncate(false).open(&path);
+        let file =
+            options.read(true).write(true).create(create).truncate(false).mode(self.file_mode).open(&path);
         let file = file.map_err(cannot("open", &path))?;
         Ok(Arc::new(RealFile { file, opened_at: path, direct: OnceLock::new() }))
     }
@@ -227,6 +266,23 @@ impl Disk for RealDisk {
 mod tests {
     use super::*;
     use crate::env::blocks::{BLOCK_BYTES, Blocks};
+
+    #[test]
+    fn a_new_directory_is_private_and_an_existing_one_keeps_its_modes() {
+        use std::os::unix::fs::PermissionsExt;
+        let dir = tempfile::tempdir().expect("a directory");
+        let root = dir.path().join("data");
+        let mode = |path: &str| root.join(path).metadata().expect("it exists").mode() & 0o777;
+        RealDisk::open(&root).expect("opens").open("log/first", true).expect("a file");
+        assert_eq!(["", "log", "log/first", LOCK_FILE].map(mode), [0o700, 0o700, 0o600, 0o600]);
+
+        for (path, mode) in [("", 0o750), (LOCK_FILE, 0o640)] {
+            std::fs::set_permissions(root.join(path), PermissionsExt::from_mode(mode)).expect("changed");
+        }
+        RealDisk::open(&root).expect("opens").open("second", true).expect("a file");
+        std::fs::write(root.join("by-umask"), "").expect("written");
+        assert_eq!(["", "second"].map(mode), [0o750, 0o640 & mode("by-umask")]);
+    }
 
     #[test]
     fn whole_blocks_are_written_with_and_without_direct_writes() {

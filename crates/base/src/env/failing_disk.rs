@@ -163,6 +163,14 @@ impl File for FailingFile {
         }
         self.inner.write_synced(offset, bytes)
     }
+
+    fn id(&self) -> Option<u128> {
+        self.inner.id()
+    }
+
+    fn forget_cached(&self, offset: u64, len: u64) {
+        self.inner.forget_cached(offset, len);
+    }
 }
 
 impl Disk for FailingDisk {

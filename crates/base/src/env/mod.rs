@@ -11,6 +11,7 @@ pub mod dns;
 pub mod failing_disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_disk;
+pub mod fenced_disk;
 pub mod from_files;
 pub mod jumping_clock;
 pub mod jwt;

@@ -62,6 +62,20 @@ pub enum Bug {
     LaterLeaderRefused,
     /// A new node refuses the leader after a restart, because its log does not name any member yet.
     NewNodeNeverFilled,
+    /// A member accepts any run with a higher count of starts, wherever it descends from.
+    HigherCountPasses,
+    /// A directory does not remember that it was refused as a copy.
+    RefusalForgotten,
+    /// A node registers its start without asking first whether any member would refuse it.
+    StartNotChecked,
+    /// The table's pages are not verified after the start.
+    PagesNotVerified,
+    /// Pages that nobody reads are never verified.
+    NeverScrubbed,
+    /// A node goes on after it has found its table damaged.
+    DamageIgnored,
+    /// A node does not notice that its directory was deleted.
+    DirectoryNotWatched,
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -1,5 +1,7 @@
 //! Members that are missing or refuse requests, and leaders that do not last.
 
+use bellwether_base::advice::RECOVER;
+
 use super::{grade, is_explained};
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Member};
@@ -16,7 +18,14 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     let failed = cluster.members.iter().filter(|member| member.voter && !cluster.works(member));
     let nodes: Vec<String> = failed.map(|member| member.node_id.clone()).collect();
     let (majority, voters) = (cluster.majority(), cluster.voters());
+    let emptied = cluster.members.iter().filter(|member| member.voter && cluster.is_emptied(member));
+    let emptied: Vec<String> = emptied.map(|member| member.node_id.clone()).collect();
+    let recover = format!("{RECOVER}.");
     let (state, advice) = match cluster.working_voters() < majority {
+        // The others cannot let these nodes in again, even when all of them run.
+        true if voters - emptied.len() < majority => {
+            (format!("{} came back without data", words::list(&emptied)), recover.as_str())
+        }
         true => (
             format!("{} cannot take part", words::list(&nodes)),
             "Bring these nodes back, and the cluster recovers by itself.",
@@ -107,6 +116,7 @@ pub fn not_examined(cluster: &Cluster<'_>) -> Vec<Finding> {
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
+            && !cluster.is_emptied(member)
             && !cluster.survey.outdated.contains(&member.node_id)
     };
     let out_of_reach = cluster.members.iter().filter(is_out_of_reach).map(|member| {

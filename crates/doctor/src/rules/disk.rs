@@ -92,3 +92,17 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
     };
     cluster.nodes.iter().filter_map(finding).collect()
 }
+
+/// A node repairs its table without any help, so nothing else would tell that its disk has damaged data.
+pub fn repaired(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| Finding {
+        severity: Severity::Warning,
+        cause: Cause::DamagedDisk,
+        nodes: vec![facts.node_id.clone()],
+        title: format!("{} has repaired a damaged table.", facts.node_id),
+        evidence: "Its data directory has the file state.redb.damaged.".to_owned(),
+        advice: format!("{}.", bellwether_base::advice::AFTER_REPAIR),
+        command: "dmesg --level=err,warn".to_owned(),
+    };
+    cluster.nodes.iter().filter(|facts| facts.has_repaired_table).map(finding).collect()
+}

@@ -27,6 +27,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(disk::hung(cluster));
     findings.extend(disk::slow(cluster));
     findings.extend(disk::space(cluster));
+    findings.extend(disk::repaired(cluster));
     findings.extend(process::starved(cluster));
     findings.extend(process::memory(cluster));
     findings.extend(network::cut(cluster));

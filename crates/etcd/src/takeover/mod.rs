@@ -26,6 +26,7 @@ mod v2;
 use std::io;
 use std::sync::Arc;
 
+use bellwether_base::advice::ETCD_RAN_AGAIN;
 use bellwether_base::env::{Disk, World};
 use bellwether_base::error::invalid;
 use bellwether_base::proto::log::EtcdData;
@@ -95,7 +96,5 @@ fn check_unchanged(etcd: &dyn Disk, taken: &EtcdData, place: &str) -> io::Result
 }
 
 fn has_run_since(place: &str) -> io::Error {
-    invalid(format!(
-        "etcd has run in {place} since this node took over its data. To continue with this node's data, move {place}/member away. To take over etcd's newer data, stop all nodes, and move DATA_DIR aside on each: it has the writes since the takeover"
-    ))
+    invalid(format!("etcd has run in {place} since this node took over its data. {ETCD_RAN_AGAIN}"))
 }

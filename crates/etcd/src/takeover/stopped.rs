@@ -55,9 +55,10 @@ impl StoppedEtcd {
         let of_table = Roster::of_table(&table)?.after(&log.ahead)?;
         let Roster { members, removed } = members::choose(&version, of_table, of_raft)?;
         if removed.contains(&log.member) {
-            return Err(invalid(
-                "this member was removed from its etcd cluster. To add it as a new member, start the node with another data directory, and let it join",
-            ));
+            return Err(invalid(format!(
+                "this member was removed from its etcd cluster. {}",
+                bellwether_base::advice::JOIN_AGAIN
+            )));
         }
         if !members.contains_key(&log.member) {
             return Err(members::undecided(format_args!(

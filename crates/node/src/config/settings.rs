@@ -26,6 +26,8 @@ const MIN_FREE_BYTES: u64 = 64 * MIB;
 /// Damage is rare, and a comparison reads the whole table with a tenth of a core. With a few minutes in
 /// between, nobody notices the comparisons, and a damaged node does not serve for long.
 const HASH_CHECK_INTERVAL_MS: u64 = 5 * 60 * 1000;
+/// A small table is verified often at next to no cost, and the rate limits the work for a large one.
+const SCRUB_INTERVAL_MS: u64 = 30 * 1000;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Settings {
@@ -193,6 +195,11 @@ pub struct Settings {
     /// 0 turns the check off; the setting of the leader decides how often
     #[arg(long, env = "BELLWETHER_HASH_CHECK_INTERVAL_MS", value_name = "MS", default_value_t = HASH_CHECK_INTERVAL_MS)]
     pub hash_check_interval_ms: u64,
+
+    /// The pause between two scrubs, each of which reads the whole table from the disk at up to 4 MiB per second to
+    /// find damage. 0 turns scrubbing off; data that is read is verified in any case
+    #[arg(long, env = "BELLWETHER_SCRUB_INTERVAL_MS", value_name = "MS", default_value_t = SCRUB_INTERVAL_MS)]
+    pub scrub_interval_ms: u64,
 
     /// How long old versions of keys can be read and watched. Then they are compacted. 0 means no limit of
     /// age. Only the setting of the leader counts [default: 31 days, and less if the changes take more than

@@ -112,6 +112,11 @@ impl WrittenSettings {
         self.values.get(flag).map(|value| &value.source)
     }
 
+    /// Whether the user or a package has set this setting.
+    pub fn is_set(&self, flag: &str) -> bool {
+        self.values.contains_key(flag) || self.packaged.contains_key(flag)
+    }
+
     /// The flags that say the same as the flags and variables that the user has written.
     pub fn as_flags(&self) -> impl Iterator<Item = (&str, &OsStr)> {
         let outside_file = self.values.iter().filter(|(_, value)| !matches!(value.source, Source::File(_)));

@@ -179,6 +179,7 @@ impl Settings {
             let allowed = MIN_HASH_CHECK_INTERVAL_MS..=MAX_MS;
             check.range("HASH_CHECK_INTERVAL_MS", self.hash_check_interval_ms, allowed);
         }
+        check.range("SCRUB_INTERVAL_MS", self.scrub_interval_ms, 0..=MAX_MS);
         if let Some(age_ms) = self.history_age_ms.filter(|age_ms| *age_ms != 0) {
             check.range("HISTORY_AGE_MS", age_ms, HISTORY_AGE_MS);
         }
@@ -251,6 +252,7 @@ impl Settings {
             cors_origins: Vec::new(),
             min_free_bytes: self.min_free_bytes,
             quota_backend_bytes: self.quota_backend_bytes,
+            scrub_interval: Duration::from_millis(self.scrub_interval_ms),
             hash_check_interval: Duration::from_millis(self.hash_check_interval_ms),
             history_age: self.history_age_ms.map(Duration::from_millis),
             history_revisions: self.history_revisions,

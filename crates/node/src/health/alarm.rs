@@ -5,7 +5,7 @@
 use std::fmt;
 use std::io;
 
-use bellwether_base::error::MOVE_ASIDE;
+use bellwether_base::advice::{AWAIT_MAJORITY, COPY_FIRST, MOVE_ASIDE};
 use bellwether_base::proto::data as pb;
 use bellwether_base::types::{LogId, MemberName};
 use bellwether_raft::MissingEntries;
@@ -22,11 +22,6 @@ pub struct Alarm {
     /// This node has entries that the others have lost, not the other way round.
     pub others_lost_it: bool,
 }
-
-const MEND: &str = "Stop this node";
-const MEND_LOST: &str =
-    "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries";
-const MEND_DOUBT: &str = "Start the nodes that are down: the next comparison with a majority decides. Keep every DATA_DIR as it is until then. In a cluster of two there is no majority: see docs/guides/recovery.md";
 
 impl Alarm {
     /// These nodes are a majority and have another state than this node.
@@ -72,9 +67,9 @@ impl Alarm {
 impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.certain {
-            _ if self.others_lost_it => write!(f, "{}. {MEND_LOST}. {MOVE_ASIDE}", self.why),
-            true => write!(f, "{}. {MEND}. {MOVE_ASIDE}", self.why),
-            false => write!(f, "{}. {MEND_DOUBT}", self.why),
+            _ if self.others_lost_it => write!(f, "{}. {COPY_FIRST}. {MOVE_ASIDE}", self.why),
+            true => write!(f, "{}. Stop this node. {MOVE_ASIDE}", self.why),
+            false => write!(f, "{}. {AWAIT_MAJORITY}", self.why),
         }
     }
 }

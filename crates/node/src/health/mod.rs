@@ -28,7 +28,8 @@ pub use self::alarm::{Alarm, list};
 pub enum Exit {
     /// The node cannot continue. The text says why, and how to fix it.
     Failed(String),
-    /// The node gave up its founding set. It must be started again with the present content of its directory.
+    /// The node gave up its founding set, or has found damage in its table. It must be started again with the
+    /// present content of its directory.
     StartAfresh,
 }
 

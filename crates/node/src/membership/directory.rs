@@ -17,16 +17,17 @@
 //! would forget votes and acknowledged entries.
 //!
 //! A node deletes a log and a table in two cases only: it has read that they hold no data, or the file `restoring`
-//! says that a restore or a takeover was still writing them.
+//! says that a restore or a takeover was still writing them. A damaged table is kept when `repair` replaces it.
 
 use std::io;
 
 use crate::data_dir;
+use bellwether_base::advice::{JOIN_AGAIN, MOVE_ASIDE, PUT_IDENTITY_BACK, RESTORE_AGAIN, SALVAGE};
 use bellwether_base::env::{Disk, Workers};
-use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
 use bellwether_raft::types::decode_membership_bytes;
-use bellwether_store::{FoundTable, Users};
+use bellwether_store::repair::{DAMAGED_FILE, has_damaged_file};
+use bellwether_store::{DamagedTable, FoundTable, Users};
 use bellwether_wal::FoundLog;
 
 use super::identity::{Identity, Membership};
@@ -35,9 +36,12 @@ use super::invalid;
 /// An empty file. While it exists, the log and the table are an unfinished copy of data that is elsewhere.
 const UNFINISHED: &str = "restoring";
 
-/// The advice if no other node can have the data.
-const SALVAGE: &str = "This node is the only voter of its cluster, so keep DATA_DIR as it is. Put the right files \
-    back, or make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
+/// The error inside an [`io::Error`] for a directory that is sound except for its table. It has the cause.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}. Nothing was changed. A start repairs the table if another member is running, and says what to do otherwise"
+)]
+pub struct NeedsRepair(pub String);
 
 #[derive(Debug)]
 pub enum State {
@@ -54,6 +58,8 @@ pub enum State {
     /// The directory belongs to the node with this name.
     OtherNode(MemberName),
     Removed(ClusterId, MemberId),
+    /// A member has refused the directory as a copy, for this reason.
+    Refused(String),
     /// These files are there without an identity.
     IdentityMissing(Vec<String>),
     /// The identity names no cluster, but the log or the table has data.
@@ -70,6 +76,8 @@ pub enum State {
         table: LogIndex,
         reached: LogIndex,
     },
+    /// The table is damaged, and everything else is sound.
+    TableDamaged(String),
     /// A file has wrong contents.
     Damaged(io::Error),
     /// A file cannot be read now, or a newer version has written it.
@@ -117,15 +125,32 @@ impl Directory {
             }
             _ => {}
         }
+        if let Some(why) = &self.identity.refusal {
+            return Ok(State::Refused(why.clone()));
+        }
 
         // Either reads all that it has, and neither needs the other for it.
         let (log, table) =
             workers.both("log-open", || FoundLog::read(disk), || FoundTable::read(disk, workers))?;
-        self.table = table?;
+        let is_member = self.identity.begun().is_some();
+        let damage = match table {
+            Err(error) if is_member && DamagedTable::is(&error) => Some(error.to_string()),
+            Ok(None) if is_member && has_damaged_file(disk)? => {
+                Some(format!("DATA_DIR/state.redb is missing, and the last one is kept as {DAMAGED_FILE}"))
+            }
+            table => {
+                self.table = table?;
+                None
+            }
+        };
         self.log = log?;
         data_dir::load_peers(disk)?;
         data_dir::load_addresses(disk)?;
 
+        // Without its log, a node has forgotten its votes, which no other member can give back.
+        if let Some(why) = damage.filter(|_| !self.log.is_blank()) {
+            return Ok(State::TableDamaged(why));
+        }
         Ok(match self.identity.begun() {
             Some(_) => self.compare_parts(),
             None if self.has_data() => State::IdentityOutdated,
@@ -181,7 +206,7 @@ impl Directory {
             State::Empty | State::WithoutCluster | State::Member | State::UnfinishedTakeover => return None,
 
             State::UnfinishedRestore => {
-                return Some("a restore into this data directory was interrupted: run `bellwether snapshot restore` or `bellwether recover` again, or choose another DATA_DIR to start without the backup".to_owned());
+                return Some(format!("a restore into this data directory was interrupted: {RESTORE_AGAIN}"));
             }
             State::Above(what) => return Some((*what).to_owned()),
             State::OtherNode(owner) => {
@@ -190,10 +215,14 @@ impl Directory {
                 ));
             }
             State::Removed(cluster, member) => return Some(removed(name, *cluster, *member)),
+            State::Refused(why) => {
+                return Some(format!("this directory was refused at an earlier start, and stays refused: {why}"));
+            }
+            State::TableDamaged(why) => return Some(NeedsRepair(why.clone()).to_string()),
             State::Unreadable(error) => return Some(error.to_string()),
 
             State::IdentityMissing(files) => format!(
-                "DATA_DIR/identity is missing, but the directory has the data of a node ({}). Put that file back if you have it",
+                "DATA_DIR/identity is missing, but the directory has the data of a node ({}). {PUT_IDENTITY_BACK}",
                 files.join(", ")
             ),
             State::IdentityOutdated => {
@@ -217,6 +246,9 @@ impl Directory {
 
     /// Fails unless a node may start on this directory.
     pub fn usable(self) -> io::Result<Self> {
+        if let State::TableDamaged(why) = self.state {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, NeedsRepair(why)));
+        }
         self.refusal().map_or(Ok(self), |why| Err(invalid(why)))
     }
 
@@ -275,7 +307,7 @@ impl Filling {
 /// The message for a node that is no longer a member.
 pub fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> String {
     format!(
-        "{name} was removed from cluster {cluster}, where it was member {member}, and cannot return as the same member. To add it as a new member, start it with another DATA_DIR and --join"
+        "{name} was removed from cluster {cluster}, where it was member {member}, and cannot return as the same member. {JOIN_AGAIN}"
     )
 }
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::config::Config;
-use bellwether_base::env::{Disk, Net};
+use bellwether_base::env::{Disk, Net, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
@@ -115,6 +115,18 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
+    pub fn new(config: Arc<Config>, world: &World, identity: Identity) -> Self {
+        Self {
+            config,
+            net: world.net.clone(),
+            disk: world.disk.clone(),
+            uses_tls: world.security.tls.is_some(),
+            identity: Mutex::new(identity),
+            acquaintances: Mutex::default(),
+            hello_times: HelloTimes::default(),
+        }
+    }
+
     /// The deadlines for a node whose round trip is not known.
     pub fn timing(&self) -> Timing {
         Timing::from(&*self.config)

@@ -18,12 +18,23 @@ use super::bootstrap::founding::{Founder, FoundingSet, member_id};
 use super::invalid;
 use crate::health::Alarm;
 
+/// The runs that a directory remembers once a member has accepted the newest. A member that was down for more
+/// starts than these can only compare the counts.
+const ACCEPTED_RUNS_KEPT: usize = 32;
+/// The runs that it remembers until then. They prove that a copy is one, however often it restarts before it meets
+/// a member: at a start every two seconds, these last for five hours.
+pub const MAX_RUNS_KEPT: usize = 10_000;
+
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub name: MemberName,
     pub incarnation: Incarnation,
     /// This run of the directory.
     pub run: Run,
+    /// The nonces of the latest runs, oldest first, up to the last one that was counted.
+    nonces: Vec<u64>,
+    /// Why a member has refused this directory as a copy. No node starts on it any more.
+    pub refusal: Option<String>,
     pub membership: Membership,
     /// Founding sets given up for good.
     pub refused: BTreeSet<ClusterId>,
@@ -69,6 +80,8 @@ impl Identity {
         Self {
             name: name.clone(),
             run: Run { starts: 0, nonce: rand::Rng::next_u64(&mut rng()) },
+            nonces: Vec::new(),
+            refusal: None,
             incarnation: new_incarnation(name),
             membership: Membership::None,
             refused: BTreeSet::new(),
@@ -87,7 +100,30 @@ impl Identity {
     /// Counts this start. On disk when it returns.
     pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.run.starts += 1;
+        self.nonces.push(self.run.nonce);
+        self.keep_runs(MAX_RUNS_KEPT);
         self.save(disk)
+    }
+
+    /// The nonces of the runs before this one, oldest first.
+    pub fn ancestors(&self) -> &[u64] {
+        let (own, ancestors) = self.nonces.split_last().expect("this start is counted");
+        assert_eq!(*own, self.run.nonce, "this start is counted");
+        ancestors
+    }
+
+    /// Forgets old runs, because a member has accepted this one. It waits until there are twice as many as needed,
+    /// so that few starts pay for another sync.
+    pub fn note_accepted(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        if self.nonces.len() <= 2 * ACCEPTED_RUNS_KEPT {
+            return Ok(());
+        }
+        self.keep_runs(ACCEPTED_RUNS_KEPT);
+        self.save(disk)
+    }
+
+    fn keep_runs(&mut self, count: usize) {
+        self.nonces.drain(..self.nonces.len().saturating_sub(count));
     }
 
     fn decode(stored: pb::Identity) -> io::Result<Self> {
@@ -99,6 +135,8 @@ impl Identity {
             name,
             incarnation,
             run: Run { starts: stored.starts, nonce },
+            nonces: stored.nonces,
+            refusal: Some(stored.refusal).filter(|why| !why.is_empty()),
             membership: stored.cluster.map_or(Ok(Membership::None), decode_membership)?,
             refused: stored.refused_clusters.into_iter().map(ClusterId).collect(),
             alarm: stored.alarm.map(Alarm::decode),
@@ -114,6 +152,8 @@ impl Identity {
             name: self.name.to_string(),
             incarnation: self.incarnation.to_bytes(),
             starts: self.run.starts,
+            nonces: self.nonces.clone(),
+            refusal: self.refusal.clone().unwrap_or_default(),
             cluster: encode_membership(&self.membership, self),
             refused_clusters: self.refused.iter().map(|cluster| cluster.0).collect(),
             alarm: self.alarm.as_ref().map(Alarm::encode),
@@ -245,6 +285,18 @@ mod tests {
     fn same(one: &Identity, other: &Identity) -> bool {
         (one.incarnation, &one.membership, &one.refused)
             == (other.incarnation, &other.membership, &other.refused)
+    }
+
+    #[test]
+    fn runs_are_forgotten_only_after_a_later_one_was_accepted() {
+        let disk = FakeDisk::new();
+        let nonces: Vec<u64> = (0..100).map(|_| start(&disk).expect("starts").run.nonce).collect();
+        let mut accepted = start(&disk).expect("starts");
+        assert_eq!(accepted.ancestors(), nonces);
+
+        accepted.note_accepted(&disk).expect("saved");
+        let kept = [&nonces[101 - ACCEPTED_RUNS_KEPT..], &[accepted.run.nonce]].concat();
+        assert_eq!(start(&disk).expect("starts").ancestors(), kept);
     }
 
     /// Whoever saw a step of this node must find it still taken; and no run of it may be

@@ -16,6 +16,7 @@ use std::net::IpAddr;
 
 use crate::config::Config;
 use crate::health::Exit;
+use bellwether_base::advice::RECOVER;
 use bellwether_base::proto::peer::{self as pb, join_reply};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
 use bellwether_raft::Consensus;
@@ -92,7 +93,7 @@ fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> 
     let (members, lost) = (names.len(), names.iter().copied().filter(is_lost).count());
     (members - lost < members / 2 + 1).then(|| {
         format!(
-            "the data directories of {lost} of {members} nodes are empty: no majority remembers cluster {cluster}, so it cannot recover by itself. Restore a lost DATA_DIR from a backup. Or, to give up the remaining data, empty the other directories, too, and start a new cluster"
+            "the data directories of {lost} of {members} nodes are empty: no majority remembers cluster {cluster}, so it cannot recover by itself. {RECOVER}"
         )
     })
 }
@@ -297,7 +298,7 @@ fn can_do_without(view: &View, old: &MemberView) -> Result<(), join_reply::Resul
         return Ok(());
     }
     Err(refused(format!(
-        "{} voters without {} are not a majority of {voters}, so the cluster cannot recover by itself. If all copies of the data are lost, empty every DATA_DIR and start a new cluster",
+        "{} voters without {} are not a majority of {voters}, so the cluster cannot recover by itself. {RECOVER}",
         voters - 1,
         old.name
     )))

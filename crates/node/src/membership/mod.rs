@@ -6,12 +6,14 @@
 //! - `identity` is the record that a data directory has of itself. With `hello`, nodes ask each other who they
 //!   are, and `refused` finds out why a peer does not answer.
 //! - `addresses` finds members that have moved.
-//! - `register` tells every member about each start, and refuses copies of a directory. `runs` remembers the
-//!   last start of each member.
+//! - `register` tells every member about each start, and `admission` refuses copies of a directory. `runs` remembers
+//!   the last start of each member.
+//! - `repair` gets a new table from another member, if the directory's own is damaged.
 //! - `restore` founds a cluster with the content of a backup, and `takeover` with the data of a stopped etcd.
 //!   `survivors` reads the directories of a cluster without a majority.
 
 pub mod addresses;
+mod admission;
 pub mod bootstrap;
 pub mod changes;
 pub mod directory;
@@ -21,6 +23,7 @@ pub mod identity;
 pub mod join;
 mod refused;
 pub mod register;
+pub mod repair;
 pub mod restore;
 pub mod runs;
 pub mod survivors;

@@ -5,13 +5,19 @@
 //! member acknowledged. Its run gives it away: a member that wrote down a later run refuses the
 //! copy (`runs`). So the later run must be written down wherever it can be:
 //!
-//! 1. After its start a node registers with all members at once ([`Registration::keep_registering`]). Until
+//! 1. After its start a node asks all members at once whether they would accept it, and sends nothing else. The
+//!    question changes nothing. Otherwise a member that knows less would write down a copy that another one refuses,
+//!    and would then refuse the original.
+//! 2. Then it registers with all members at once ([`Registration::keep_registering`]). Until
 //!    that round is over it answers no member: a leader's entries and requests for votes wait.
 //!    Only the run in which the member came to be need not wait.
-//! 2. A member that could not be reached is asked again, and at the latest before this node answers
+//! 3. A member that could not be reached is asked again, and at the latest before this node answers
 //!    it ([`Registration::register_before_answering`]).
-//! 3. The reply names the last run of every member that the other one has written down, so a
+//! 4. The reply names the last run of every member that the other one has written down, so a
 //!    node that was down when a member started hears of that start from anybody.
+//!
+//! A directory that is refused as a copy remembers that, because the member that knew better may be down when a
+//! supervisor starts the node again. `admission` is the other side of these calls.
 //!
 //! The leader may be a member that this node's log does not name yet: it joined while this node was down,
 //! or before this node was filled. Such a sender is looked for first (`addresses`).
@@ -19,31 +25,29 @@
 //! Members that are down are not waited for: a majority can start without them. What remains
 //! undetected is a copy that meets only members that nobody has told of the later run.
 //!
-//! With its run a node tells where it is reached (`addresses`), and where its log ends. The leader
-//! that it followed refuses it when that is before what the node acknowledged: the copy was made
-//! while the last run lived.
+//! With its run a node tells where it is reached (`addresses`), and where its log ends.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::health::Health;
 use crate::writes::formats::{Version, Versions};
 use bellwether_base::env::planted::{Bug, is_planted};
-use bellwether_base::error::MOVE_ASIDE;
 use bellwether_base::proto::peer as pb;
-use bellwether_base::types::{LogId, MemberId};
+use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
+use bellwether_raft::network::connection::Client;
 use bellwether_raft::network::{RefusalKind, refusal, refusal_kind};
 use bellwether_raft::view::MemberView;
 use bellwether_store::Store;
@@ -51,9 +55,9 @@ use bellwether_wal::Log;
 
 use super::addresses::{Locator, SenderPlace};
 use super::bootstrap::decide::NoAnswer;
-use super::hello::{LocalNode, log_id, log_id_message};
+use super::hello::{LocalNode, log_id_message};
 use super::refused;
-use super::runs::{LastRun, Runs, Verdict};
+use super::runs::{LastRun, Runs};
 
 /// The time for which a start waits for a member that does not answer, on a LAN. A member calls back to see
 /// whether another run is alive, and syncs a file.
@@ -91,7 +95,9 @@ pub struct Progress {
     members: Mutex<BTreeMap<MemberId, Arc<Registered>>>,
     /// This member came to be in this run: no earlier one can have promised anything.
     is_first_run: bool,
-    /// Every member was asked once.
+    /// No member that could be asked would refuse this run.
+    checked: watch::Sender<bool>,
+    /// Every member was asked once to write the run down.
     all_asked: watch::Sender<bool>,
     /// Somebody has told this run where it is reached. What an earlier one was told may be over.
     knows_own_address: AtomicBool,
@@ -120,7 +126,7 @@ fn not_found(url: &str) -> String {
 }
 
 /// The service that registers this run with the other members, and answers them when they do the same. Both
-/// sides are here, because they share the knowledge of runs, addresses and versions.
+/// sides are one service, because they share the knowledge of runs, addresses and versions.
 pub struct Registration {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
@@ -137,25 +143,42 @@ impl Registration {
     /// Registers with all members, and again with those that did not answer, until all have.
     pub async fn keep_registering(self: Arc<Self>) {
         let began = Instant::now();
+        let silent = self.check_start().await;
+        if self.health.failure().is_some() {
+            return;
+        }
+        self.progress.checked.send_replace(true);
+
         let mut told = BTreeSet::new();
         loop {
             let members = self.consensus.view().members;
-            // A member with this node's name is its former self, whose disk was lost.
-            let is_other =
-                |it: &&MemberView| it.id != self.consensus.me() && it.name != self.local.config.name;
-            let others: Vec<_> = members.iter().filter(is_other).collect();
-            let ask = |member: &MemberView| {
+            // The start has already waited for the silent ones.
+            let (prompt, late): (Vec<_>, Vec<_>) =
+                self.others(&members).partition(|it| !silent.contains(&it.id));
+            let ask = |member: &&MemberView| {
                 let not_there = not_found(&member.url);
                 // A timeout keeps the results so far.
                 let asked =
                     tokio::time::timeout(self.local.timing().introduction(), self.register_fully(member.id));
                 asked.map(|asked| asked.unwrap_or(Err(not_there)))
             };
-            let asked = tokio::select! { biased;
-                asked = join_all(others.iter().map(|member| ask(member))) => asked,
-                never = self.stop_waiting(began) => match never {},
+            let asking_prompt = async {
+                let mut asking = pin!(join_all(prompt.iter().map(ask)));
+                let in_time = tokio::select! { biased;
+                    asked = &mut asking => Some(asked),
+                    () = self.patience() => None,
+                };
+                // This node answers from now on. The calls to members that count as down go on.
+                self.progress.all_asked.send_replace(true);
+                if let Some(asked) = in_time { asked } else { asking.await }
             };
-            self.progress.all_asked.send_replace(true);
+            let (asked, asked_late) = join(asking_prompt, join_all(late.iter().map(ask))).await;
+            let (others, asked) = ([prompt, late].concat(), [asked, asked_late].concat());
+
+            let is_accepted = others.is_empty() || asked.iter().any(Result::is_ok);
+            if is_accepted && let Err(error) = self.local.identity.lock().note_accepted(&*self.local.disk) {
+                tracing::warn!(%error, "cannot shorten the list of this directory's starts");
+            }
             let is_found = !others.is_empty() || self.locator.locate_itself().await;
             // A node that comes back with an empty disk does not know the members yet.
             if !members.is_empty() && is_found && asked.iter().all(Result::is_ok) {
@@ -177,17 +200,73 @@ impl Registration {
         }
     }
 
-    /// Lets this node answer when the members that are still silent count as down. Their calls go on.
-    async fn stop_waiting(&self, began: Instant) -> Infallible {
+    /// A member with this node's name is its former self, whose disk was lost.
+    fn others<'a>(&self, members: &'a [MemberView]) -> impl Iterator<Item = &'a MemberView> {
+        members.iter().filter(|it| it.id != self.consensus.me() && it.name != self.local.config.name)
+    }
+
+    /// Asks all members whether they would accept this run. A refusal makes this node fail. Returns the members that
+    /// were still silent when the wait ended.
+    async fn check_start(&self) -> BTreeSet<MemberId> {
+        if self.progress.is_first_run || is_planted(Bug::StartNotChecked) {
+            return BTreeSet::new();
+        }
+        let members = self.consensus.view().members;
+        let silent = Mutex::new(self.others(&members).map(|member| member.id).collect::<BTreeSet<_>>());
+        let waiting = &silent;
+        let ask = |member: MemberId| async move {
+            let check = |mut client: Client, request| async move {
+                match client.check_start(request).await {
+                    // An older version has no way to tell.
+                    Err(status) if status.code() == Code::Unimplemented => Ok(()),
+                    answer => answer.map(drop),
+                }
+            };
+            // `call` acts on the refusals that matter. Any other answer is no objection.
+            let _ = self.call(member, false, check).await;
+            waiting.lock().remove(&member);
+        };
+        tokio::select! { biased;
+            _ = join_all(self.others(&members).map(|member| ask(member.id))) => {}
+            () = self.patience() => {}
+        }
+        silent.into_inner()
+    }
+
+    /// Runs `task`, which sends messages to members, once no member has objected to this run.
+    pub fn after_check<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let mut checked = self.progress.checked.subscribe();
+        async move {
+            if checked.wait_for(|checked| *checked).await.is_ok() {
+                task.await;
+            }
+        }
+    }
+
+    /// Returns when members that are silent since this call count as down.
+    async fn patience(&self) {
         // The call and the call back each take as long as a hello.
         let wait = || {
             START_WAIT + self.local.hello_times.longest().map_or(self.local.timing().handshake(), |it| it * 2)
         };
+        let began = Instant::now();
         while began.elapsed() < wait() {
             tokio::time::sleep(LOOK).await;
         }
-        self.progress.all_asked.send_replace(true);
-        std::future::pending().await
+    }
+
+    /// Ends this node if a member's refusal is final.
+    pub fn note_refusal(&self, kind: RefusalKind, why: &str) {
+        if kind == RefusalKind::CopiedDirectory
+            && self.local.identity.lock().refusal.is_none()
+            && !is_planted(Bug::RefusalForgotten)
+            && let Err(error) = self.local.change_identity(|identity| identity.refusal = Some(why.to_owned()))
+        {
+            tracing::error!(%error, "cannot record that this directory was refused: do not start the node again");
+        }
+        if matches!(kind, RefusalKind::CopiedDirectory | RefusalKind::TooOld) {
+            self.health.fail(why.to_owned());
+        }
     }
 
     /// Returns once `member` may have an answer from this run.
@@ -207,7 +286,14 @@ impl Registration {
         {
             self.locator.find_unnamed(member, place).await;
         }
-        self.register_with(member).await.map_err(|why| {
+        // A node that one member has refused must not answer the others in the moment before it ends.
+        let is_refused = || self.health.failure().map_or(Ok(()), Err);
+        let registered = async {
+            is_refused()?;
+            self.register_with(member).await?;
+            is_refused()
+        };
+        registered.await.map_err(|why| {
             // It may have moved since it was found.
             self.locator.forget_unnamed(member);
             let name = &self.local.config.name;
@@ -250,14 +336,10 @@ impl Registration {
 
     async fn register_now(&self, member: MemberId, registered: &Registered) -> Result<(), String> {
         let has_answered = self.progress.is_first_run || registered.run.load(Ordering::Relaxed);
-        let mut answered = self.call(member, has_answered).await;
-        if matches!(answered, Err(Unregistered::NotThere(_))) && self.locator.look_for(member).await {
-            answered = self.call(member, has_answered).await;
-        }
-        let reply = answered.map_err(|why| match why {
-            Unregistered::Refused(why) => why,
-            Unregistered::NotThere(url) => not_found(&url),
-        })?;
+        let register = |mut client: Client, request| async move {
+            client.register(request).await.map(Response::into_inner)
+        };
+        let reply = self.call(member, has_answered, register).await?;
         self.versions.note(member, Version::from_message(reply.version));
         let runs = reply.runs.into_iter().map(|known| (MemberId(known.member), LastRun::from_message(known)));
         let others = runs.filter(|(id, _)| *id != self.consensus.me());
@@ -270,27 +352,44 @@ impl Registration {
         Ok(())
     }
 
-    async fn call(&self, member: MemberId, has_answered: bool) -> Result<pb::RegisterReply, Unregistered> {
+    /// Sends this run to a member, and looks for the member if it is not at its address.
+    async fn call<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        member: MemberId,
+        has_answered: bool,
+        send: impl Fn(Client, pb::RegisterRequest) -> F,
+    ) -> Result<T, String> {
+        let mut answered = self.call_once(member, has_answered, &send).await;
+        if matches!(answered, Err(Unregistered::NotThere(_))) && self.locator.look_for(member).await {
+            answered = self.call_once(member, has_answered, &send).await;
+        }
+        answered.map_err(|why| match why {
+            Unregistered::Refused(why) => why,
+            Unregistered::NotThere(url) => not_found(&url),
+        })
+    }
+
+    async fn call_once<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        member: MemberId,
+        has_answered: bool,
+        send: &impl Fn(Client, pb::RegisterRequest) -> F,
+    ) -> Result<T, Unregistered> {
         let url = self.locator.url_of(member);
         let url = url.ok_or_else(|| Unregistered::Refused(UNKNOWN_MEMBER.to_owned()))?;
         let not_there = || Unregistered::NotThere(url.clone());
         let call = async {
-            let mut client = self.local.dial(&url).await.map_err(|_| not_there())?;
-            let reply = client.register(self.request_to(member, has_answered)).await;
+            let client = self.local.dial(&url).await.map_err(|_| not_there())?;
+            let reply = send(client, self.request_to(member, has_answered)).await;
             reply.map_err(|status| match refusal_kind(&status) {
                 None | Some(RefusalKind::WrongAddress) => not_there(),
                 Some(kind) => {
-                    let why = status.message().to_owned();
-                    if matches!(kind, RefusalKind::CopiedDirectory | RefusalKind::TooOld) {
-                        self.health.fail(why.clone());
-                    }
-                    Unregistered::Refused(why)
+                    self.note_refusal(kind, status.message());
+                    Unregistered::Refused(status.message().to_owned())
                 }
             })
         };
-        let reply =
-            tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| not_there())?;
-        reply.map(Response::into_inner)
+        tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| not_there())?
     }
 
     /// This node leads one day, and must know its own new address then.
@@ -318,99 +417,18 @@ impl Registration {
         }
     }
 
-    /// Writes runs down that are newer than what is known, and lets this node use the addresses for clients
+    /// Writes runs down that descend from what is known, and lets this node use the addresses for clients
     /// that came with them.
-    fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
-        self.runs.learn(runs)?;
+    pub(super) fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
+        let located: Vec<_> =
+            runs.into_iter().map(|(member, last)| (member, self.located(member, last))).collect();
+        self.runs.learn(located)?;
         self.consensus.addresses().set_client_urls(self.runs.client_urls());
         Ok(())
     }
 
-    /// Refuses a message of a run that is a copy.
-    pub async fn check_run(&self, from: MemberId, last: LastRun) -> Result<(), Status> {
-        let run = last.run;
-        match self.runs.classify(from, &last) {
-            Verdict::Known => Ok(()),
-            Verdict::Copy { .. } if self.has_cluster_gone_on_with(from, run).await => Ok(()),
-            Verdict::Copy { known } => Err(self.copied(from, run, known)),
-            Verdict::Newer => {
-                if let Some(other) = self.other_run(from, run).await {
-                    return Err(self.copied(from, run, other));
-                }
-                self.learn([(from, last)]).map_err(|error| Status::internal(error.to_string()))
-            }
-        }
-    }
-
-    /// Another run of the member's directory that is alive at the address where the
-    /// member belongs.
-    async fn other_run(&self, member: MemberId, run: pb::Run) -> Option<pb::Run> {
-        let hello = self.local.ask(&self.consensus.peer(member)?.url()).await?;
-        (hello.member == Some(member) && hello.run != run).then_some(hello.run)
-    }
-
-    /// Refuses a run; a copy that asks again and again is told each time, the log is not.
-    fn copied(&self, member: MemberId, run: pb::Run, known: pb::Run) -> Status {
-        if self.runs.may_raise_alarm() {
-            tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
-        }
-        let why = format!(
-            "another process runs, or ran later, with this data directory (member {member}, start {}; known start {}): this directory is a copy, or was put back to an older one. If the other process is still running, stop this one. {MOVE_ASIDE}",
-            run.starts, known.starts
-        );
-        refusal(RefusalKind::CopiedDirectory, why)
-    }
-
-    /// Answers a member that has started; its header was checked, its run written down.
-    pub async fn register(
-        &self,
-        from: MemberId,
-        request: &pb::RegisterRequest,
-    ) -> Result<pb::RegisterReply, Status> {
-        let (name, last) = (&self.local.config.name, request.last.map(log_id));
-        let peer = self.consensus.peer(from).filter(|_| !request.has_answered);
-        if let Some(acknowledged) = peer.and_then(|peer| peer.acknowledged_beyond(request.term, last)) {
-            let end = last.map_or("is empty".to_owned(), |last| format!("ends at entry {}", last.index));
-            let why = format!(
-                "the log of member {from} {end}, but it acknowledged entry {} to {name}: its DATA_DIR was replaced by an older copy, or its disk lost synced data. {MOVE_ASIDE}",
-                acknowledged.index
-            );
-            tracing::error!("refused a member: {why}");
-            return Err(refusal(RefusalKind::CopiedDirectory, why));
-        }
-        let version = Version::from_message(request.version.clone());
-        let needed = self.store.newest_format();
-        if version.format < needed {
-            let why = format!(
-                "version {} reads log entries up to format {}, and the cluster uses format {needed}: start this node with a newer version, {name} runs {}",
-                version.name,
-                version.format,
-                env!("CARGO_PKG_VERSION")
-            );
-            return Err(refusal(RefusalKind::TooOld, why));
-        }
-        self.versions.note(from, version);
-        // What this node knows is too old otherwise, see `has_cluster_gone_on_with`.
-        let is_news = !self.has_missed(request.committed.map(log_id));
-        let runs = self.runs.all().into_iter().filter(|_| is_news);
-        let runs = runs.map(|(member, last)| last.to_message(member)).collect();
-        let reached_at = self.locator.locate(from, request).await.unwrap_or_default();
-        Ok(pb::RegisterReply { runs, reached_at, version: Some(self.versions.own.to_message()) })
-    }
-
-    /// Whether a run that looks like an older copy has already had its part in a later term that
-    /// this node missed. Then it is too late to refuse it: that would only take the majority
-    /// away. What this node has and the others lack shows in the log, and raises the alarm.
-    async fn has_cluster_gone_on_with(&self, member: MemberId, run: pb::Run) -> bool {
-        let Some(url) = self.locator.url_of(member) else { return false };
-        self.local.ask(&url).await.is_some_and(|hello| {
-            let lives_there = hello.member == Some(member) && hello.run == run;
-            lives_there && self.has_missed(hello.committed)
-        })
-    }
-
-    /// Whether `committed` is of a later term than this node's last log entry.
-    fn has_missed(&self, committed: Option<LogId>) -> bool {
-        committed.map(|id| id.term) > self.log.last_id().map(|id| id.term)
+    /// The address at which this node reaches a member is better than the member's own guess.
+    pub(super) fn located(&self, member: MemberId, last: LastRun) -> LastRun {
+        LastRun { url: self.locator.url_of(member).unwrap_or(last.url), ..last }
     }
 }

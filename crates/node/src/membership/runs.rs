@@ -1,6 +1,17 @@
-//! Telling a copied directory: every member's highest start count, and that run's
-//! nonce, are kept on disk. The same count with another nonce, or a lower count, comes
-//! from a copy; so does a newer run while the old one still answers.
+//! Tells a copied directory from the original, by the descent of its runs.
+//!
+//! Each start of a directory is a *run*, with a count and a random nonce. The directory remembers the nonces of its
+//! earlier runs, and every member remembers the last run of every other. A new run is accepted only if that known run is
+//! among its ancestors. A count alone would not do, because a copy catches up with any count by restarting:
+//!
+//! ```text
+//! 1:a - 2:b - 3:c                 the original; the members know 3:c
+//!         \
+//!           3:x - 4:y - 5:z       a copy from run 2, which never had c
+//! ```
+//!
+//! If the known run is older than all ancestors, only the counts can be compared. So it is with older versions, which
+//! name no ancestors.
 //!
 //! With its run, a member reports its addresses for clients, which can change only with another start. So every
 //! node knows them, also those of a member that is down.
@@ -15,39 +26,74 @@ use tokio::time::Instant;
 
 use crate::data_dir;
 use bellwether_base::env::Disk;
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::data as pb;
 use bellwether_base::proto::peer::{Header, MemberRun, Run};
-use bellwether_base::types::MemberId;
+use bellwether_base::types::{MemberId, Term};
+
+use super::identity::MAX_RUNS_KEPT;
 
 /// Between two alarms: a copy asks several times a second, whoever reads the log once.
 const ALARM_PAUSE: Duration = Duration::from_secs(10);
 
-/// A member's last run, and the addresses for clients that the member had in it.
+/// A member's last run, and what the member said about itself in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LastRun {
     pub run: Run,
+    /// The nonces of the runs directly before it, oldest first.
+    pub ancestors: Vec<u64>,
+    /// The term of the member's vote when the run began, or 0 if that is not known.
+    pub first_term: Term,
     /// Empty if clients and members use the same address.
     pub client_urls: Vec<String>,
+    /// The member's address for other members when this was written down, or empty.
+    pub url: String,
+}
+
+/// The newest ancestors, as many as an honest member has at most.
+fn bounded(ancestors: &[u64]) -> Vec<u64> {
+    ancestors[ancestors.len().saturating_sub(MAX_RUNS_KEPT)..].to_vec()
 }
 
 impl LastRun {
     /// The run in which a member has sent this message.
     pub fn of_sender(header: &Header) -> Self {
-        Self { run: header.run.unwrap_or_default(), client_urls: header.client_urls.clone() }
+        Self {
+            run: header.run.unwrap_or_default(),
+            ancestors: bounded(&header.ancestors),
+            first_term: header.first_term,
+            client_urls: header.client_urls.clone(),
+            url: header.url.clone(),
+        }
     }
 
     pub fn from_message(message: MemberRun) -> Self {
-        Self { run: message.run.unwrap_or_default(), client_urls: message.client_urls }
+        let MemberRun { run, ancestors, first_term, client_urls, .. } = message;
+        let (run, ancestors) = (run.unwrap_or_default(), bounded(&ancestors));
+        Self { run, ancestors, first_term, client_urls, url: String::new() }
     }
 
-    pub fn to_message(&self, member: MemberId) -> MemberRun {
-        MemberRun { member: member.0, run: Some(self.run), client_urls: self.client_urls.clone() }
+    pub fn into_message(self, member: MemberId) -> MemberRun {
+        let Self { run, ancestors, first_term, client_urls, .. } = self;
+        MemberRun { member: member.0, run: Some(run), ancestors, first_term, client_urls }
     }
 
-    /// Whether this says more than `old`. An older version writes a run down without the addresses.
+    fn descends_from(&self, old: Run) -> bool {
+        let Some(runs_between) =
+            self.run.starts.checked_sub(old.starts).and_then(|later| later.checked_sub(1))
+        else {
+            return false;
+        };
+        let ancestor = self.ancestors.iter().rev().nth(runs_between as usize);
+        ancestor.is_none_or(|nonce| *nonce == old.nonce) || is_planted(Bug::HigherCountPasses)
+    }
+
+    /// Whether this says more than `old`. An older version writes a run down without its details.
     fn is_news_after(&self, old: &Self) -> bool {
-        let has_more = old.client_urls.is_empty() && !self.client_urls.is_empty();
-        old.run.starts < self.run.starts || (old.run == self.run && has_more)
+        let details =
+            |run: &Self| [!run.client_urls.is_empty(), !run.ancestors.is_empty(), run.first_term > 0];
+        let has_more = details(self).into_iter().zip(details(old)).any(|(new, old)| new && !old);
+        self.descends_from(old.run) || (old.run == self.run && has_more)
     }
 }
 
@@ -65,15 +111,18 @@ pub enum Verdict {
     /// A run that we do not know yet: to be accepted when no other one is alive.
     Newer,
     /// A copy of the directory, or the original of a copy that took over.
-    Copy { known: Run },
+    Copy { known: Run, first_term: Term },
 }
 
 impl Runs {
     pub fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let stored = data_dir::load_peers(disk.as_ref())?.unwrap_or_default();
         let last = |last: pb::PeerRun| {
-            let run = Run { starts: last.starts, nonce: last.nonce };
-            (MemberId(last.member), LastRun { run, client_urls: last.client_urls })
+            let pb::PeerRun { member, starts, nonce, ancestors, first_term, client_urls, url } = last;
+            (
+                MemberId(member),
+                LastRun { run: Run { starts, nonce }, ancestors, first_term, client_urls, url },
+            )
         };
         let known = stored.runs.into_iter().map(last).collect();
         Ok(Self { disk, known: Mutex::new(known), alarmed: Mutex::default() })
@@ -84,7 +133,7 @@ impl Runs {
             None => Verdict::Newer,
             Some(known) if last.is_news_after(known) => Verdict::Newer,
             Some(known) if known.run == last.run => Verdict::Known,
-            Some(known) => Verdict::Copy { known: known.run },
+            Some(known) => Verdict::Copy { known: known.run, first_term: known.first_term },
         }
     }
 
@@ -108,16 +157,27 @@ impl Runs {
         self.known.lock().iter().map(|(member, last)| (*member, last.client_urls.clone())).collect()
     }
 
-    /// Accepts those runs that are newer than what is known; on disk when it returns.
+    /// Accepts those runs that descend from what is known; on disk when it returns.
     pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
+        self.change(|known| {
+            for (member, last) in runs {
+                if known.get(&member).is_none_or(|old| last.is_news_after(old)) {
+                    known.insert(member, last);
+                }
+            }
+        })
+    }
+
+    /// Accepts a run wherever it descends from; on disk when it returns.
+    pub fn adopt(&self, member: MemberId, last: LastRun) -> io::Result<()> {
+        self.change(|known| drop(known.insert(member, last)))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, LastRun>)) -> io::Result<()> {
         let mut known = self.known.lock();
         // Known once it is on disk: what only memory knows, a restart forgets.
         let mut next = known.clone();
-        for (member, last) in runs {
-            if next.get(&member).is_none_or(|old| last.is_news_after(old)) {
-                next.insert(member, last);
-            }
-        }
+        change(&mut next);
         if next == *known {
             return Ok(());
         }
@@ -125,7 +185,10 @@ impl Runs {
             member: member.0,
             starts: last.run.starts,
             nonce: last.run.nonce,
+            ancestors: last.ancestors.clone(),
+            first_term: last.first_term,
             client_urls: last.client_urls.clone(),
+            url: last.url.clone(),
         };
         let message = pb::Peers { format: data_dir::FORMAT, runs: next.iter().map(entry).collect() };
         data_dir::store_peers(self.disk.as_ref(), &message)?;
@@ -145,7 +208,7 @@ mod tests {
     const PEER: MemberId = MemberId(7);
 
     fn run(starts: u64, nonce: u64) -> LastRun {
-        LastRun { run: Run { starts, nonce }, client_urls: Vec::new() }
+        LastRun { run: Run { starts, nonce }, ..LastRun::default() }
     }
 
     fn accept(runs: &Runs, last: LastRun) -> io::Result<()> {
@@ -164,8 +227,24 @@ mod tests {
         let known = Run { starts: 3, nonce: 1 };
         assert_eq!(runs.classify(PEER, &run(3, 1)), Verdict::Known);
         assert_eq!(runs.classify(PEER, &run(4, 2)), Verdict::Newer);
-        assert_eq!(runs.classify(PEER, &run(3, 2)), Verdict::Copy { known });
-        assert_eq!(runs.classify(PEER, &run(2, 1)), Verdict::Copy { known });
+        assert_eq!(runs.classify(PEER, &run(3, 2)), Verdict::Copy { known, first_term: 0 });
+        assert_eq!(runs.classify(PEER, &run(2, 1)), Verdict::Copy { known, first_term: 0 });
+    }
+
+    #[test]
+    fn a_copy_does_not_become_the_original_by_restarting() {
+        let disk = FakeDisk::new();
+        let after = |ancestors: &[u64]| LastRun { ancestors: ancestors.to_vec(), ..run(5, 99) };
+        accept(&load(&disk), run(3, 30)).expect("accepted");
+        let (runs, copy) = (load(&disk), after(&[20, 31, 41]));
+        assert!(matches!(runs.classify(PEER, &copy), Verdict::Copy { .. }));
+        assert_eq!(runs.classify(PEER, &after(&[20, 30, 40])), Verdict::Newer);
+        assert_eq!(runs.classify(PEER, &after(&[40])), Verdict::Newer, "run 3 is too long ago");
+
+        accept(&runs, copy.clone()).expect("a member that did not know run 3 tells of the copy");
+        assert_eq!(load(&disk).classify(PEER, &run(3, 30)), Verdict::Known, "the evidence stays");
+        runs.adopt(PEER, copy.clone()).expect("the cluster has gone on with it");
+        assert_eq!(load(&disk).classify(PEER, &copy), Verdict::Known);
     }
 
     #[test]

@@ -64,7 +64,10 @@ impl Survivor {
             Some(Directory { state: State::UnfinishedRestore | State::UnfinishedTakeover, .. }) => {
                 return Err(invalid("the directory has only a part of a backup, or of the data of etcd"));
             }
-            _ => {
+            other => {
+                if let Some(Directory { state: State::Refused(_), .. }) = other {
+                    flaws.push("a member has refused this directory as an older copy".to_owned());
+                }
                 unless_damaged(FoundLog::read(disk.as_ref()), &mut flaws)?;
                 (false, unless_damaged(FoundTable::read(disk.as_ref(), workers), &mut flaws)?.flatten())
             }
@@ -116,6 +119,11 @@ impl Survivor {
         let voters = applied.membership.at.map_or(Ok(Vec::new()), |_| voters(&applied.membership.bytes))?;
         let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
         Ok(Self { name, ids, last, revision, voters, can_start, has_gaps, flaws, store, workers })
+    }
+
+    /// Whether authentication is on in this node's data.
+    pub fn auth_enabled(&self) -> bool {
+        self.store.auth_enabled()
     }
 
     pub async fn backup(&self) -> io::Result<Backup> {

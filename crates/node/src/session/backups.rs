@@ -15,7 +15,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, BackupSource};
+use bellwether_store::{Access, BackupSource, ReadError};
 
 use super::{ReadOptions, Session};
 
@@ -151,6 +151,7 @@ impl Session {
     }
 }
 
+/// Another node may have what this one cannot read.
 fn failed(error: io::Error) -> Error {
-    Error::Failed { why: error.to_string() }
+    ReadError::from(error).at(None)
 }

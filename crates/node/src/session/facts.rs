@@ -12,6 +12,7 @@ use bellwether_base::error::Result;
 use bellwether_base::types::Role;
 use bellwether_doctor::{Certificate, Client, Facts, Member};
 use bellwether_raft::view::{MemberView, View};
+use bellwether_store::repair::has_damaged_file;
 
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
@@ -25,7 +26,9 @@ impl Session {
     /// With authentication on, the caller must have logged in.
     pub fn facts(&self) -> Result<Facts> {
         self.require_login()?;
-        let mut facts = Facts { certificates: self.certificates(), ..self.measurements() };
+        let has_repaired_table = has_damaged_file(&*self.node().world.disk).unwrap_or(false);
+        let mut facts =
+            Facts { certificates: self.certificates(), has_repaired_table, ..self.measurements() };
         // A caller who may not see the clients still gets the other facts.
         if let Ok(Busiest { window, total, clients, .. }) = self.busiest() {
             let rate = |load: Load| load.requests() as f64 / window.as_secs_f64();

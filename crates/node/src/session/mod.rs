@@ -54,7 +54,7 @@ pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Contender, LeaderSeen, LinedUp, Place, Served};
-pub use self::login::{Credentials, Logins};
+pub use self::login::{Credentials, Logins, hash_of as password_hash};
 pub use self::moments::Timeline;
 pub use self::revert::{Difference, RevertAction, RevertPart, RevertQuery};
 pub use self::status::{Leadership, Status};

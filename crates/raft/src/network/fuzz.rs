@@ -38,6 +38,7 @@ fn decode(bytes: &[u8]) {
     let _ = pb::RegisterRequest::decode(bytes);
     let _ = pb::HelloRequest::decode(bytes);
     let _ = pb::HelloReply::decode(bytes);
+    let _ = pb::FetchRequest::decode(bytes);
 }
 
 fn valid_messages() -> Vec<Vec<u8>> {
@@ -48,6 +49,8 @@ fn valid_messages() -> Vec<Vec<u8>> {
         run: Some(pb::Run { starts: 4, nonce: 5 }),
         url: "http://a:1".to_owned(),
         client_urls: vec!["http://a:2".to_owned()],
+        ancestors: vec![3, 2, 1],
+        first_term: 6,
     });
     let vote = Some(pb::Vote { term: 6, voted_for: 2, committed: true });
     let at = |index| Some(pb::LogId { term: 6, index });

@@ -3,7 +3,7 @@
 //! - `client` sends the engine's messages: `heartbeat` its heartbeats, `replicate` its entries, and `snapshot`
 //!   the long transfers, with `pacing` and `progress`. `ask` carries the short and frequent ones. `revocable`
 //!   takes messages back from a connection that the engine no longer uses.
-//! - `server` receives messages for the engine.
+//! - `server` receives messages for the engine. With `fetch`, a node whose engine cannot start gets a snapshot.
 //! - `pool` has each member's `connection`s, which `keep_alive` keeps open. `addresses` has the new addresses of
 //!   members that have moved.
 //! - `faults` disturbs both directions on demand.
@@ -17,6 +17,7 @@ pub mod client;
 pub mod connection;
 pub(super) mod disk_progress;
 pub mod faults;
+pub mod fetch;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod heartbeat;

@@ -9,10 +9,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::Status;
 
 use bellwether_base::env::Workers;
 use bellwether_base::proto::peer as pb;
@@ -30,7 +32,7 @@ use super::revocable::revocable;
 
 /// A transfer fails when the peer accepts no part for this time, which is far longer than a busy disk needs
 /// to write a part. The whole transfer has no limit.
-const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
+pub(super) const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
 /// The time from the last part to the answer, in which the peer checks, syncs and installs the snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause between two pings that check whether the peer is still there.
@@ -41,7 +43,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub const SNAPSHOT_FORMAT: u32 = 1;
 
 /// The progress of a snapshot.
-struct Transfer {
+pub(super) struct Transfer {
     /// The time at which the peer must have accepted the next part, or have answered.
     due: Mutex<Instant>,
     /// The reason why this node has ended the transfer early.
@@ -49,7 +51,7 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn begin() -> Arc<Self> {
+    pub fn begin() -> Arc<Self> {
         Arc::new(Self { due: Mutex::new(Instant::now() + SNAPSHOT_STALL), failure: Mutex::default() })
     }
 
@@ -59,6 +61,10 @@ impl Transfer {
 
     fn fail(&self, why: impl ToString) {
         *self.failure.lock() = Some(why.to_string());
+    }
+
+    pub fn take_failure(&self) -> Option<String> {
+        self.failure.lock().take()
     }
 
     /// Returns the answer of `call`, or `None` if the transfer makes no progress.
@@ -76,19 +82,20 @@ impl Transfer {
 }
 
 /// Everything that follows the arrival of the pieces.
-struct Pace {
-    connection: Arc<Connection>,
-    window: Window,
-    meter: Meter,
+pub(super) struct Pace {
+    /// Is called after each piece. The future ends when that piece has arrived.
+    pub arrival: Box<dyn FnMut() -> BoxFuture<'static, Result<(), Status>> + Send>,
+    pub window: Window,
+    pub meter: Meter,
 }
 
 /// The parts of a snapshot. An error ends the stream, and therefore the call. A worker makes the chunks,
 /// because each takes some milliseconds.
-fn snapshot_parts(
+pub(super) fn snapshot_parts(
     header: pb::SnapshotHeader,
     snapshot: SnapshotData,
     transfer: Arc<Transfer>,
-    Pace { connection, mut window, mut meter }: Pace,
+    Pace { mut arrival, mut window, mut meter }: Pace,
     workers: Workers,
 ) -> impl Stream<Item = pb::SnapshotPart> + Send + 'static {
     async_stream::stream! {
@@ -113,7 +120,7 @@ fn snapshot_parts(
                     true => arrivals.next().await,
                     false => arrivals.next().now_or_never().flatten(),
                 } {
-                    if let Err(status) = answer as Result<(), tonic::Status> {
+                    if let Err(status) = answer as Result<(), Status> {
                         return transfer.fail(status.message());
                     }
                     window.note_arrived(bytes, sent);
@@ -125,7 +132,7 @@ fn snapshot_parts(
                 let (bytes, sent) = (piece.len(), Instant::now());
                 yield pb::SnapshotPart { part: Some(pb::snapshot_part::Part::Chunk(piece)), expected_bytes };
                 window.note_sent(bytes);
-                arrivals.push_back(connection.send_ping(0).map(move |answer| (answer, bytes, sent)));
+                arrivals.push_back(arrival().map(move |answer| (answer, bytes, sent)));
             }
         }
     }
@@ -178,7 +185,9 @@ async fn send_whole(
     tracing::info!(to = %peer.url(), upto = ?snapshot.meta.last_log_id.map(|id| id.index), "sending a snapshot");
     let transfer = Transfer::begin();
     let meter = peer.snapshot_progress().begin(format!("snapshot for {}", peer.url()));
-    let pace = Pace { connection: connection.clone(), window: Window::new(peer.timing().round_trip), meter };
+    let pinged = connection.clone();
+    let arrival = Box::new(move || pinged.send_ping(0).boxed());
+    let pace = Pace { arrival, window: Window::new(peer.timing().round_trip), meter };
     let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), pace, workers.clone());
     let (parts, _revoker) = revocable(Box::pin(parts));
     let mut client = connection.client();
@@ -194,7 +203,7 @@ async fn send_whole(
             Err(format!("{} does not accept the snapshot", peer.url()))
         }
     };
-    let own_failure = transfer.failure.lock().take();
+    let own_failure = transfer.take_failure();
     let reply = own_failure.map_or(sent, Err).inspect_err(|why| {
         tracing::warn!(to = %peer.url(), "the snapshot was not installed: {why}");
     })?;

@@ -19,7 +19,7 @@ use crate::row::{Row, RowId};
 use crate::sweep::Sweep;
 use crate::table::{Meta, Table, Writer, invalid};
 use crate::types::{AppliedMembership, AppliedState, Lease};
-use crate::users::Users;
+use crate::users::{ROOT, Users};
 use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
 use bellwether_base::proto::log;
@@ -39,6 +39,8 @@ const HIGHEST_REVISION: Revision = 1 << 62;
 pub struct BackupFile<R> {
     reader: Reader<R>,
     has_hash: bool,
+    /// The hash of a password that replaces root's.
+    root_password: Option<String>,
 }
 
 /// The content of a backup, and the first revision after the restore.
@@ -61,7 +63,18 @@ impl<R: ReadAt> BackupFile<R> {
                 "the backup is incomplete, or it is a copy of etcd's own database, which has no hash: see --skip-hash-check",
             ));
         }
-        Ok(Self { reader: Reader::open(file)?, has_hash })
+        Ok(Self { reader: Reader::open(file)?, has_hash, root_password: None })
+    }
+
+    /// Whether authentication is on in the backup, and would be off after a restore by etcd's tools.
+    pub fn is_open_in_etcd(&self) -> io::Result<bool> {
+        Ok(self.saved_users()?.auth_enabled() && !self.is_auth_on_for_etcd()?)
+    }
+
+    /// Makes a restore give the user root this password hash. Fails if the backup has no such user.
+    pub fn with_root_password(self, hash: String) -> io::Result<Self> {
+        let backup = Self { root_password: Some(hash), ..self };
+        backup.users().map(|_| backup)
     }
 
     /// Reads the backup without restoring it.
@@ -163,15 +176,32 @@ impl<R: ReadAt> BackupFile<R> {
         Ok(self.compacted()?.max(1))
     }
 
+    fn is_auth_on_for_etcd(&self) -> io::Result<bool> {
+        Ok(self.item(AUTH, ENABLED)?.is_some_and(|enabled| enabled == [1]))
+    }
+
+    /// The users after a restore.
+    fn users(&self) -> io::Result<Users> {
+        let saved = self.saved_users()?;
+        let Some(hash) = &self.root_password else { return Ok(saved) };
+        let mut all = saved.all().cloned().unwrap_or_default();
+        let root = all.users.iter_mut().find(|user| user.name == ROOT);
+        let root = root.ok_or_else(|| invalid("it has no user root, so there is no password to reset"))?;
+        // The revision counts this as a change, which also ends JSON Web Tokens from before it.
+        all.revision += 1;
+        (root.password_hash, root.no_password, root.since) = (hash.clone(), false, all.revision);
+        Ok(Users::of(all))
+    }
+
     /// The users of the backup. Our own backups have them unchanged. From etcd's backups they come
     /// with etcd's password hashes. An etcd that was restored from our backup keeps our users beside its
     /// own, but they are outdated if its own have changed.
-    fn users(&self) -> io::Result<Users> {
+    fn saved_users(&self) -> io::Result<Users> {
         // A new key, so that no token of the old cluster is valid in the new one.
         let token_key = random::bytes::<32>().to_vec().into();
         let number = |bytes: Vec<u8>| bytes.try_into().map_or(1, u64::from_be_bytes);
         let revision = self.item(AUTH, AUTH_REVISION)?.map_or(1, number);
-        let is_on = self.item(AUTH, ENABLED)?.is_some_and(|enabled| enabled == [1]);
+        let is_on = self.is_auth_on_for_etcd()?;
         let ours = self.item(META, OUR_USERS)?.map(|ours| log::Users::decode(ours.as_slice()));
         if let Some(ours) = ours.transpose().map_err(invalid)?.filter(|ours| ours.revision == revision) {
             // An etcd that has used this table may have turned authentication on or off since.
@@ -214,7 +244,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
-        let table = Table::in_empty(disk)?;
+        let table = Table::in_empty(disk, 0)?;
         let read = |write: &mut dyn FnMut(Part) -> io::Result<()>| {
             let (mut index, mut part) = (Unordered::default(), Part::default());
             let mut revision = self.first_revision()?;

@@ -3,15 +3,18 @@
 use super::*;
 use bellwether_base::env::workers::Workers;
 
-fn backed_up(store: &Store) -> Vec<u8> {
-    let mut backup =
-        store.backup_source().and_then(|source| source.backup(&Workers::Threads)).expect("a backup");
+pub fn try_backup(store: &Store) -> io::Result<Vec<u8>> {
+    let mut backup = store.backup_source()?.backup(&Workers::Threads)?;
     let mut file = Vec::new();
-    while let Some(part) = backup.next_chunk().expect("made") {
+    while let Some(part) = backup.next_chunk()? {
         file.extend_from_slice(&part);
     }
     assert_eq!(file.len() as u64, backup.bytes());
-    file
+    Ok(file)
+}
+
+fn backed_up(store: &Store) -> Vec<u8> {
+    try_backup(store).expect("a backup")
 }
 
 /// A store restored from the backup. Its history begins `ahead` revisions after the end of the

@@ -60,7 +60,9 @@ async fn times_with_a_gap_are_not_used() {
     let Bench { disk, store, .. } = bench;
     drop(store);
     disk.kill();
-    let table = Table::open(&(Arc::new(disk.boot()) as Arc<dyn Disk>), 0).expect("opens");
+    let found = crate::FoundTable::read(&disk, &bellwether_base::env::Workers::Threads).expect("sound");
+    let table =
+        Table::open(&(Arc::new(disk.boot()) as Arc<dyn Disk>), found.map(|it| it.file), 0).expect("opens");
     let mut meta = table.view().expect("readable").meta.clone();
     meta.has_times = false;
     table.write(|_| Ok((meta, ()))).expect("writes");

@@ -4,6 +4,7 @@ mod backups;
 mod checkpoints;
 mod compaction;
 mod crash;
+mod damage;
 mod flushes;
 mod fuzz;
 mod idempotency;

@@ -16,14 +16,18 @@ pub async fn copy(from: &Store, to: &Store) {
     assert_eq!(to.durable(), from.durable());
 }
 
-pub fn dump(store: &Store) -> Vec<u8> {
-    let mut image = store.image().expect("an image");
+pub fn try_dump(store: &Store) -> io::Result<Vec<u8>> {
+    let mut image = store.image()?;
     assert_eq!(*image.applied(), store.durable());
     let mut bytes = Vec::new();
-    while let Some(chunk) = image.next_chunk().expect("reads") {
+    while let Some(chunk) = image.next_chunk()? {
         bytes.extend_from_slice(&chunk);
     }
-    bytes
+    Ok(bytes)
+}
+
+pub fn dump(store: &Store) -> Vec<u8> {
+    try_dump(store).expect("reads")
 }
 
 pub fn offer(store: &Store, bytes: &[u8]) -> io::Result<ReceivedSnapshot> {

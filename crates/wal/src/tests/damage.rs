@@ -188,3 +188,44 @@ fn files_of_an_earlier_run_are_removed_or_reused() {
         assert!(!names.contains(&"1.filling".to_owned()) && !names.contains(&"2.spare".to_owned()));
     });
 }
+
+#[test]
+fn a_landmark_outlasts_the_log_s_own_changes_but_not_an_overwrite() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let log = open(&disk).expect("open");
+        assert!(log.landmark().is_none());
+        append(&log, entries(1, 0..3, 10)).await.expect("append");
+        let path = format!("{}/{}", segment::DIRECTORY, segments(&disk)[0]);
+        let older = disk.contents(&path).expect("a segment");
+
+        append(&log, entries(1, 3..5, 10)).await.expect("append");
+        let landmark = log.landmark().expect("a durable entry");
+        log.truncate_after(Some(id(1, 3))).await.expect("truncate");
+        append(&log, entries(2, 4..6, 10)).await.expect("append");
+        landmark.check().expect("the entry's bytes are still there");
+
+        disk.open(&path, false).and_then(|file| file.write_at(0, &older)).expect("overwritten");
+        assert!(landmark.check().is_err());
+    });
+}
+
+#[test]
+fn a_log_contradicts_only_what_it_knows_to_be_wrong() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let log = open(&disk).expect("open");
+        append(&log, [entries(1, 0..3, 10), entries(2, 3..8, 10)].concat()).await.expect("append");
+        log.save_committed(Some(id(2, 5))).expect("saved");
+        log.save_vote(vote(2)).await.expect("vote");
+
+        let found = FoundLog::read(&disk).expect("sound");
+        // Entries after the committed one may still be replaced.
+        for possible in [id(1, 2), id(2, 5), id(2, 7), id(3, 7), id(2, 100)] {
+            assert!(!found.contradicts(possible), "{possible}");
+        }
+        for impossible in [id(2, 2), id(3, 5), id(1, 100)] {
+            assert!(found.contradicts(impossible), "{impossible}");
+        }
+    });
+}

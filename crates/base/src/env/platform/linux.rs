@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, OFlags, memfd_create};
+use rustix::fs::{Advice, MemfdFlags, OFlags, fadvise, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::Signal;
 
@@ -26,6 +26,11 @@ pub fn open_direct(file: &File) -> Option<File> {
 
 pub fn current_path(file: &File) -> Option<PathBuf> {
     fs::read_link(link_to(file)).ok()
+}
+
+pub fn forget_cached(file: &File, offset: u64, len: u64) {
+    // If the file system refuses, the next read comes from the cache, as on other platforms.
+    let _ = fadvise(file, offset, len.try_into().ok(), Advice::DontNeed);
 }
 
 fn link_to(file: &File) -> String {

@@ -20,6 +20,9 @@ pub fn current_path(_file: &File) -> Option<PathBuf> {
     None
 }
 
+/// Removes a part of a file from the page cache, so that the next read goes to the disk.
+pub fn forget_cached(_file: &File, _offset: u64, _len: u64) {}
+
 /// A file without a name, for temporary data.
 pub fn nameless_file() -> io::Result<File> {
     tempfile::tempfile()

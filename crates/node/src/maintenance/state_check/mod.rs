@@ -40,7 +40,7 @@ use bellwether_base::proto::log::{Command, StateCheck, command};
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, LogIndex, Role};
 use bellwether_raft::{Consensus, ProposeError};
-use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
+use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher, Store};
 
 use self::judge::Verdict;
 
@@ -96,6 +96,7 @@ impl Checks {
 pub struct StateComparer {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
+    pub store: Store,
     pub clocks: Clocks,
     pub health: Arc<Health>,
     pub metrics: Arc<Metrics>,
@@ -141,6 +142,8 @@ impl StateComparer {
             let (at, proposer) = (marked.at, marked.proposer);
             match hash(&self.workers, marked).await {
                 None => tracing::warn!("cannot read the table: this comparison is skipped"),
+                // The node starts again, and repairs its table. An alarm would outlast that.
+                Some(Err(_)) if self.store.damage_found().is_some() => return,
                 Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)),
                 Some(Ok(hash)) => {
                     self.checks.remember(at, hash);

@@ -15,6 +15,7 @@ use crate::membership::bootstrap::decide::missing;
 use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all, heard};
 use crate::membership::hello::Hello;
 use crate::membership::join;
+use bellwether_base::advice::{ETCD_HAS_MORE, ETCD_MEMBER_LOST};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::types::{ClusterId, Incarnation};
 
@@ -101,9 +102,9 @@ impl Bootstrap {
         }
         let mut known = heard(hellos).filter_map(|(_, hello)| hello.etcd.as_ref());
         if known.any(|theirs| theirs.founds && theirs.index < etcd.committed) {
-            return Err(Exit::Failed(
-                "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give them up, move etcd's directory `member` away, and start this node with --join".to_owned(),
-            ));
+            return Err(Exit::Failed(format!(
+                "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. {ETCD_HAS_MORE}"
+            )));
         }
         match join::ask(&self.local, cluster, hellos).await? {
             join::Asked::Accepted(member) => {
@@ -124,9 +125,9 @@ fn urls(etcd: &EtcdData, peers: &[String]) -> Vec<String> {
 
 fn waits_for(etcd: &EtcdData, hellos: &Hellos) -> String {
     match etcd.source {
-        source if ![0, etcd.member].contains(&source) => format!(
-            "waiting for member {source:x} of etcd, which has the newest data. If it is lost for good, move DATA_DIR of this node aside, and start it again"
-        ),
+        source if ![0, etcd.member].contains(&source) => {
+            format!("waiting for member {source:x} of etcd, which has the newest data. {ETCD_MEMBER_LOST}")
+        }
         _ if hellos.iter().all(|(_, hello)| hello.is_ok()) => {
             "waiting for the other nodes to agree".to_owned()
         }

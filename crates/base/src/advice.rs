@@ -1,0 +1,102 @@
+//! Everything that a node or a command advises an operator to do with a data directory.
+//!
+//! A directory that looks useless may be the last copy of the data, and advice is followed in a hurry. So all of it
+//! is here, where one test reads it: no advice destroys a directory, and one that takes a directory out of service
+//! says where else the data is. Messages elsewhere state the cause, and end with one of these texts.
+
+/// Defines the texts, and lists them for the test.
+macro_rules! advice {
+    ($($(#[$about:meta])+ $name:ident = $text:literal;)+) => {
+        $($(#[$about])+ pub const $name: &str = $text;)+
+
+        #[cfg(test)]
+        const ALL: &[&str] = &[$($name),+];
+    };
+}
+
+advice! {
+    /// For a member whose directory cannot be used any more.
+    MOVE_ASIDE = "If `bellwether status` shows a leader and a healthy majority without this node, move its DATA_DIR \
+        aside and start it again: it rejoins and receives the data from the other nodes. Otherwise keep DATA_DIR as \
+        it is, because `bellwether recover` needs it";
+
+    /// The same, if no other node can have the data.
+    SALVAGE = "This node is the only voter of its cluster, so keep DATA_DIR as it is. Put the right files back, or \
+        make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
+
+    /// For a node whose table is damaged, and that knows other members.
+    START_A_SOUND_MEMBER = "Start the other members, and then this node again: it repairs its table from one of them";
+
+    /// For a node that has repaired its table.
+    AFTER_REPAIR = "Check that machine's disk and memory. The node no longer needs state.redb.damaged, so you can \
+        move that one file elsewhere";
+
+    /// For a directory in which only the identity is missing.
+    PUT_IDENTITY_BACK = "Put that file back if you have it";
+
+    /// For nodes that have come back without their data, if the remaining ones are no majority.
+    RECOVER = "If a disk is only not mounted, or DATA_DIR is wrong, correct that and restart the node. If the disks \
+        are lost, keep the remaining directories, because they have the only copy of the data: stop all nodes, and \
+        make a new cluster from those directories with `bellwether recover`, or from a backup with \
+        `bellwether snapshot restore`";
+
+    /// For a node whose files were taken away while it ran.
+    DIRECTORY_DISPLACED = "If DATA_DIR was moved or unmounted, put it back before you start this node again. \
+        Otherwise a member of a cluster rejoins and receives the data from the other nodes, but a single node has \
+        lost its data: restore a backup with `bellwether snapshot restore`";
+
+    /// For a disk without room.
+    FREE_SPACE = "Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all \
+        acknowledged writes";
+
+    /// For a node in alarm that has entries which the cluster has lost.
+    COPY_FIRST = "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries";
+
+    /// For a node in alarm that may be the one with the right data.
+    AWAIT_MAJORITY = "Start the nodes that are down: the next comparison with a majority decides. Keep every \
+        DATA_DIR as it is until then. In a cluster of two there is no majority: see docs/guides/recovery.md";
+
+    /// For a directory whose restore was interrupted.
+    RESTORE_AGAIN = "run `bellwether snapshot restore` or `bellwether recover` again, or choose another DATA_DIR to \
+        start without the backup";
+
+    /// For the directory of a member that was removed.
+    JOIN_AGAIN = "To add it as a new member, start it with another DATA_DIR and --join";
+
+    /// For a directory of `bellwether up` in which a file is missing.
+    PUT_BACK_OR_SALVAGE = "put that file back, or salvage the data with `bellwether recover`";
+
+    /// For a node whose etcd has run again after the takeover.
+    ETCD_RAN_AGAIN = "To continue with this node's data, move etcd's directory `member` aside. To take over etcd's \
+        newer data, stop all nodes, and move DATA_DIR aside on each. Keep what you move: etcd's has the writes that \
+        it got since the takeover, and DATA_DIR has those of this cluster";
+
+    /// For a node whose etcd has writes that the cluster did not take over.
+    ETCD_HAS_MORE = "To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give \
+        them up, move etcd's directory `member` aside, and start this node with --join. Keep what you move, because \
+        it has writes that the other side lacks";
+
+    /// For a node that waits for the member of etcd with the newest data.
+    ETCD_MEMBER_LOST = "If it is lost for good, move DATA_DIR of this node aside, and start it again. Keep etcd's \
+        own files, from which the node takes the data";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ALL;
+
+    #[test]
+    fn no_advice_destroys_the_last_copy() {
+        for advice in ALL.iter().map(|advice| advice.to_lowercase()) {
+            let words: Vec<&str> = advice.split(|c: char| !c.is_alphabetic()).collect();
+            for destroys in ["delete", "remove", "empty", "erase", "wipe", "clear", "rm", "overwrite"] {
+                assert!(!words.contains(&destroys), "{destroys}: {advice}");
+            }
+            assert!(
+                !words.contains(&"aside") || words.contains(&"keep"),
+                "it does not say what to keep: {advice}"
+            );
+            assert!(!advice.contains("data_dir from a backup"), "a node must not start on a copy: {advice}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Notices that the data directory was deleted, moved or replaced while the node runs.
+//!
+//! The node's open files would go on working, so it would acknowledge writes that no later start can find. Each
+//! look asks whether the names still lead to these files, and whether the log still has the entry that was its last
+//! at the look before: `cp` over a directory keeps the files, and changes only their contents.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use bellwether_base::advice::{DIRECTORY_DISPLACED, MOVE_ASIDE};
+use bellwether_base::env::Workers;
+use bellwether_base::env::fenced_disk::FencedDisk;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_wal::{Landmark, Log};
+
+/// The time between two looks. For so long, the node may still acknowledge writes that its directory will not have.
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub struct DirectoryCheck {
+    disk: Arc<FencedDisk>,
+    log: Log,
+    landmark: Mutex<Option<Landmark>>,
+    loss: OnceLock<String>,
+}
+
+impl DirectoryCheck {
+    pub fn new(disk: Arc<FencedDisk>, log: Log) -> Self {
+        Self { disk, landmark: Mutex::new(log.landmark()), log, loss: OnceLock::new() }
+    }
+
+    /// What has happened to the directory and what to do, if a look has found it lost.
+    pub fn loss(&self) -> Option<&String> {
+        self.loss.get()
+    }
+
+    /// Looks now, which blocks on the disk. A loss closes the disk, so that nothing more is acknowledged, and nothing
+    /// is written into a directory that belongs to somebody else by now.
+    pub fn look(&self) -> Option<&String> {
+        if is_planted(Bug::DirectoryNotWatched) {
+            return None;
+        }
+        let earlier = std::mem::replace(&mut *self.landmark.lock(), self.log.landmark());
+        let displaced = self.disk.displaced().map(|name| {
+            format!(
+                "DATA_DIR/{name} was deleted, moved or replaced while this node ran. {DIRECTORY_DISPLACED}"
+            )
+        });
+        let overwritten = || earlier?.check().err().map(|error| format!("{error}. {MOVE_ASIDE}"));
+
+        if let Some(why) = displaced.or_else(overwritten) {
+            self.loss.get_or_init(|| format!("this node stopped: {why}"));
+            self.disk.close("DATA_DIR has been changed by another process");
+        }
+        self.loss()
+    }
+
+    /// Returns when the directory is lost.
+    pub async fn until_lost(self: Arc<Self>, workers: Workers) -> String {
+        let looks = workers.steps("directory", move || self.look().cloned());
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            match looks.next().await {
+                Ok(None) => {}
+                Ok(Some(why)) => return why,
+                Err(error) => return format!("this node stopped: {error}"),
+            }
+        }
+    }
+
+    /// Takes a last look, and ends this node's use of the directory. Blocks until the disk has finished all its calls.
+    pub fn close(&self) -> Result<(), String> {
+        let loss = self.look().cloned();
+        self.disk.close("this node has ended");
+        self.disk.wait_for_calls();
+        loss.map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,174 @@
+//! Replaces a damaged table with a snapshot from another member, before the node starts.
+//!
+//! The table only repeats what the log has committed, so any member's table can take its place, as long as this node's
+//! log continues it. The log and the vote stay, and so the node returns as the same member, with all its promises.
+//!
+//! For example, this node's log has the entries from 5,001 on, and node-2's table has reached entry 5,800. The node
+//! takes that table, and applies the rest from its own log. It would not take a table that ends at entry 4,900.
+//!
+//! The directory stays as it is until a whole snapshot has arrived. If no member sends one, the node does not start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::data_dir::{self, clean_shutdown};
+use bellwether_base::advice::{AFTER_REPAIR, MOVE_ASIDE, SALVAGE, START_A_SOUND_MEMBER};
+use bellwether_base::env::{Workers, World};
+use bellwether_base::proto::peer as pb;
+use bellwether_base::types::{ClusterId, LogId, MemberId};
+use bellwether_raft::network::connection::root_cause;
+use bellwether_raft::network::fetch::{FetchError, fetch};
+use bellwether_store::ReceivedSnapshot;
+use bellwether_store::repair::{self, DAMAGED_FILE};
+use bellwether_wal::FoundLog;
+
+use super::hello::{Hello, LocalNode};
+use super::identity::Identity;
+use super::invalid;
+
+/// How long a node looks for a sound member before it ends. That outlasts a restart of the others, and a supervisor
+/// tries again anyway.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A transfer that fails may take longer than that, and does not end the search by itself.
+const MIN_ROUNDS: u32 = 3;
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+struct Repair {
+    local: LocalNode,
+    workers: Workers,
+    cluster: ClusterId,
+    me: MemberId,
+    log: FoundLog,
+}
+
+/// Repairs the table of a directory that is sound otherwise. `cause` describes the damage.
+pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Result<()> {
+    let disk = world.disk.clone();
+    let read = move || io::Result::Ok((Identity::read(&*disk)?, FoundLog::read(&*disk)?));
+    let (identity, log) = world.workers.run_blocking(read).await??;
+    let member = identity.and_then(|identity| Some((identity.begun()?, identity)));
+    let ((cluster, me), identity) = member.ok_or_else(|| invalid(cause))?;
+    // Another member's table would contradict the entries that only this node still has.
+    if let Some(alarm) = identity.alarm.as_ref().filter(|alarm| alarm.others_lost_it) {
+        return Err(invalid(format!("{cause}. Nothing was changed, because {alarm}")));
+    }
+
+    let local = LocalNode::new(Arc::new(config.clone()), world, identity);
+    let repair = Repair { local, workers: world.workers.clone(), cluster, me, log };
+    let urls = repair.known_urls()?;
+    if urls.is_empty() {
+        return Err(invalid(format!("{cause}. Nothing was changed. {SALVAGE}")));
+    }
+
+    tracing::error!("{cause}. Looking for a member that can send a sound table");
+    let repaired = repair.run(urls, cause).await;
+    repaired.and(repair::tidy(&*world.disk))
+}
+
+impl Repair {
+    /// The addresses at which other members may be. The membership itself is in the damaged table.
+    fn known_urls(&self) -> io::Result<BTreeSet<String>> {
+        let (disk, me) = (&*self.local.disk, self.me.0);
+        let founders = self.local.identity.lock().founders().map(|set| set.members()).unwrap_or_default();
+        let founders = founders.into_iter().map(|(id, member)| (id.0, member.url));
+        let met =
+            data_dir::load_peers(disk)?.unwrap_or_default().runs.into_iter().map(|it| (it.member, it.url));
+        let moved = data_dir::load_addresses(disk)?
+            .unwrap_or_default()
+            .moved
+            .into_iter()
+            .map(|it| (it.member, it.to));
+
+        let others = founders.chain(met).chain(moved).filter(|(id, url)| *id != me && !url.is_empty());
+        Ok(others.map(|(_, url)| url).chain(self.local.config.peers.iter().cloned()).collect())
+    }
+
+    async fn run(&self, mut urls: BTreeSet<String>, cause: &str) -> io::Result<()> {
+        let (began, mut rounds) = (Instant::now(), 0);
+        // The last reason why each member has sent no snapshot.
+        let mut reasons = BTreeMap::new();
+        while rounds < MIN_ROUNDS || began.elapsed() < PATIENCE {
+            for (url, hello) in self.members(&mut urls).await {
+                let name = &hello.answer.name;
+                match self.fetch_from(&url, &hello).await {
+                    Ok((snapshot, last)) => {
+                        self.install(snapshot, last).await?;
+                        tracing::warn!(
+                            "Repaired the table with a snapshot from {name}, up to log entry {last}. The damaged one is kept as DATA_DIR/{DAMAGED_FILE}. {AFTER_REPAIR}"
+                        );
+                        return Ok(());
+                    }
+                    Err(FetchError::Sender(why)) => {
+                        drop(reasons.insert(name.clone(), format!("{name}: {why}")))
+                    }
+                    Err(FetchError::Disk(error)) => return Err(error),
+                }
+            }
+            rounds += 1;
+            tokio::time::sleep(ROUND_PAUSE).await;
+        }
+
+        let found = match reasons.is_empty() {
+            true => format!("no member answers at {}", Vec::from_iter(urls).join(" or ")),
+            false => Vec::from_iter(reasons.into_values()).join("; "),
+        };
+        Err(invalid(format!(
+            "{cause}, and no member has sent a sound table ({found}). Nothing was changed. {START_A_SOUND_MEMBER}. {MOVE_ASIDE}"
+        )))
+    }
+
+    /// The other members that answer, the most advanced first. Adds the addresses that they name to `urls`.
+    async fn members(&self, urls: &mut BTreeSet<String>) -> Vec<(String, Hello)> {
+        let mut members = self.local.ask_each(urls.clone()).await;
+        members.retain(|(_, hello)| {
+            let is_ours = hello.answer.begun.as_ref().is_some_and(|begun| begun.cluster == self.cluster);
+            is_ours && hello.member != Some(self.me)
+        });
+        let named = members.iter().flat_map(|(_, hello)| &hello.urls).filter(|(id, _)| *id != self.me);
+        urls.extend(named.map(|(_, url)| url.clone()));
+
+        members.sort_by_key(|(_, hello)| std::cmp::Reverse((hello.committed, hello.member)));
+        members.dedup_by_key(|(_, hello)| hello.member);
+        members
+    }
+
+    /// Returns a snapshot that this node's log continues, and its last entry.
+    async fn fetch_from(&self, url: &str, hello: &Hello) -> Result<(ReceivedSnapshot, LogId), FetchError> {
+        let (cluster, from, to) = (self.cluster.0, self.me.0, hello.member.map_or(0, |member| member.0));
+        let at_least = self.log.last_purged().map_or(0, |purged| purged.index);
+        let request = pb::FetchRequest {
+            header: Some(pb::Header { cluster, from, to, ..Default::default() }),
+            at_least,
+        };
+
+        let client =
+            self.local.dial(url).await.map_err(|error| FetchError::Sender(root_cause(&error).to_string()))?;
+        let writer = repair::receive(&*self.local.disk).map_err(FetchError::Disk)?;
+        let snapshot = fetch(client, request, writer, &self.workers).await?;
+
+        match snapshot.applied.last {
+            Some(last) if last.index >= at_least && !self.log.contradicts(last) => Ok((snapshot, last)),
+            _ => Err(FetchError::Sender(
+                "its table does not fit the entries that this node has committed".to_owned(),
+            )),
+        }
+    }
+
+    async fn install(&self, snapshot: ReceivedSnapshot, last: LogId) -> io::Result<()> {
+        // The new table may be older than the damaged one. Then the directory must neither take it for an older copy,
+        // nor serve local reads from it before the node has caught up.
+        self.local
+            .change_identity(|it| it.table_index = it.table_index.map(|index| index.min(last.index)))?;
+        clean_shutdown::take(&*self.local.disk)?;
+
+        let disk = self.local.disk.clone();
+        self.workers.run("repair", move || repair::replace(&disk, &snapshot)).await??;
+        // An alarm was about the table that is gone now.
+        self.local.change_identity(|identity| identity.alarm = None)
+    }
+}

@@ -1,0 +1,120 @@
+//! Both ends of a snapshot for a member whose table is damaged.
+//!
+//! That member cannot start its engine, so no leader sends it a snapshot, and it asks for one instead. Any member may
+//! answer, even without a quorum, because a table holds only committed entries. The receiver acknowledges each piece,
+//! so that the transfer has the same pace as one from the leader (`snapshot`).
+
+use std::io;
+use std::sync::Arc;
+
+use futures::{FutureExt, Stream, StreamExt, stream};
+use tokio::sync::{Mutex, mpsc};
+use tonic::{Code, Status};
+
+use bellwether_base::env::Workers;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::types::{LogIndex, MemberId};
+use bellwether_store::{ReceivedSnapshot, SnapshotWriter};
+
+use super::super::state_machine::SnapshotData;
+use super::connection::Client;
+use super::pacing::Window;
+use super::progress::ProgressSlot;
+use super::server::{RaftServer, stopped};
+use super::snapshot::{Pace, SNAPSHOT_FORMAT, SNAPSHOT_STALL, Transfer, snapshot_parts};
+
+impl RaftServer {
+    /// The snapshot for `member`, which must contain the entry at index `at_least`. `acknowledgements` are the
+    /// messages after the request.
+    pub async fn fetch_snapshot<S>(
+        &self,
+        member: MemberId,
+        at_least: LogIndex,
+        acknowledgements: S,
+    ) -> Result<impl Stream<Item = Result<pb::SnapshotPart, Status>> + Send + use<S>, Status>
+    where
+        S: Stream<Item = Result<pb::FetchRequest, Status>> + Send + Unpin + 'static,
+    {
+        if self.inner.pool.restrictions().state_differs() {
+            return Err(Status::failed_precondition("its data differs from that of the other nodes"));
+        }
+        self.inner.machine.flush().await.map_err(stopped)?;
+        let image = self.inner.store.image().map_err(stopped)?;
+        if image.applied().last.is_none_or(|last| last.index < at_least) {
+            return Err(Status::failed_precondition(format!("it has not applied log entry {at_least} yet")));
+        }
+
+        // The lock is fair, so the acknowledgements go to the pieces in their order.
+        let acknowledgements = Arc::new(Mutex::new(acknowledgements));
+        let arrival = Box::new(move || {
+            let acknowledgements = acknowledgements.clone();
+            let next = async move { acknowledgements.lock().await.next().await };
+            let gone = || Err(Status::cancelled("the member does not accept the snapshot"));
+            let next = tokio::time::timeout(SNAPSHOT_STALL, next);
+            next.map(move |next| next.ok().flatten().unwrap_or_else(gone).map(drop)).boxed()
+        });
+        let window = Window::new(self.inner.pool.distances().timing_of(member).round_trip);
+        let meter = ProgressSlot::default().begin(format!("snapshot for the repair of member {member}"));
+
+        let (header, transfer) =
+            (pb::SnapshotHeader { format: SNAPSHOT_FORMAT, ..Default::default() }, Transfer::begin());
+        let (image, pace) = (SnapshotData::Image(Box::new(image)), Pace { arrival, window, meter });
+        let parts = snapshot_parts(header, image, transfer.clone(), pace, self.inner.workers.clone());
+        let failure = stream::once(async move { stream::iter(transfer.take_failure()) }).flatten();
+        Ok(parts.map(Ok).chain(failure.map(|why| Err(Status::unavailable(why)))))
+    }
+}
+
+/// The reason why no snapshot was received.
+#[derive(Debug)]
+pub enum FetchError {
+    /// Another member, or a later attempt, may succeed.
+    Sender(String),
+    /// This node's own disk has failed.
+    Disk(io::Error),
+}
+
+impl From<Status> for FetchError {
+    fn from(status: Status) -> Self {
+        Self::Sender(match status.code() {
+            Code::Unimplemented => "it runs an older version, which sends no snapshot on request".to_owned(),
+            _ => status.message().to_owned(),
+        })
+    }
+}
+
+/// Receives a snapshot from the member behind `client`, and checks it.
+pub async fn fetch(
+    mut client: Client,
+    request: pb::FetchRequest,
+    mut writer: SnapshotWriter,
+    workers: &Workers,
+) -> Result<ReceivedSnapshot, FetchError> {
+    let stalled = |_| FetchError::Sender(format!("it has sent nothing for {SNAPSHOT_STALL:?}"));
+    let (acknowledge, mut arrived) = mpsc::unbounded_channel();
+    let requests = stream::iter([request]).chain(stream::poll_fn(move |context| arrived.poll_recv(context)));
+    let answer = tokio::time::timeout(SNAPSHOT_STALL, client.fetch_snapshot(requests)).await;
+    let mut parts = answer.map_err(stalled)??.into_inner();
+
+    let mut meter = ProgressSlot::default().begin("snapshot for the repair".to_owned());
+    while let Some(part) = tokio::time::timeout(SNAPSHOT_STALL, parts.message()).await.map_err(stalled)?? {
+        match part.part {
+            Some(pb::snapshot_part::Part::Header(header)) if header.format <= SNAPSHOT_FORMAT => {}
+            Some(pb::snapshot_part::Part::Chunk(chunk)) => {
+                writer.write(&chunk).map_err(FetchError::Disk)?;
+                meter.add(chunk.len(), part.expected_bytes);
+                // If the call has ended, the next message says why.
+                let _ = acknowledge.send(pb::FetchRequest::default());
+            }
+            _ => return Err(FetchError::Sender("its snapshot has a newer format".to_owned())),
+        }
+    }
+
+    let finished = workers.run("snapshot-check", move || writer.finish()).await.flatten();
+    finished.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported => {
+            FetchError::Sender(error.to_string())
+        }
+        _ => FetchError::Disk(error),
+    })
+}
