@@ -77,7 +77,7 @@ impl Recover {
         stopped::write_backup((dir, newest), &mut file, &temporary).await?;
         let backup = BackupFile::open(file, false);
         let backup = backup.map_err(cannot("read a temporary file in", &temporary))?;
-        self.new.found(&config, &backup).await
+        self.new.found(&config, &self.new.prepare(backup)?).await
     }
 }
 

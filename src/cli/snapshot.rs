@@ -1,8 +1,10 @@
 //! `bellwether snapshot`: makes and checks backups, and creates a new cluster from a backup.
 
+mod restore;
 mod rotation;
+mod schedule;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,12 +13,12 @@ use bellwether_client::{Client, Download, Error};
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::endpoints::{self, Call, Endpoints};
+pub use self::restore::Restore;
+use super::endpoints::{self, Access, Call, Endpoints};
 use super::target::{Target, directory_of, is_writable};
-use super::{Failure, cannot, etcd_data, output, settings, stopped};
-use bellwether_base::env::World;
+use super::{Failure, cannot, etcd_data, output, stopped};
 use bellwether_base::env::workers::Workers;
-use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_node::config::WrittenSettings;
 use bellwether_node::{BackupFile, HashCheck, Restored};
 
 /// Files with this ending are compressed.
@@ -29,8 +31,9 @@ const SYNC_BYTES: usize = 8 << 20;
 const MIB: f64 = 1048576.0;
 /// How long a node that is gone is waited for while another one may send the backup.
 const SHORT_PATIENCE: Duration = Duration::from_secs(2);
-/// Clients have seen revisions that came after the backup, but hardly so many: etcd's advice.
-const AHEAD: u64 = 1_000_000_000;
+/// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention that.
+const OPEN_IN_ETCD: &str = "note: etcd restores this backup with authentication off and without passwords, so keep \
+    clients away from it until you have set them and run `etcdctl auth enable`. `bellwether snapshot restore` keeps both";
 
 #[derive(Debug, clap::Args)]
 pub struct Snapshot {
@@ -99,27 +102,18 @@ struct RestoreFile {
     new: Restore,
 }
 
-/// The settings of a new cluster's first node.
-#[derive(Debug, clap::Args)]
-pub struct Restore {
-    /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
-    /// than the backup
-    #[arg(long, value_name = "N", default_value_t = AHEAD)]
-    bump_revision: u64,
-
-    /// As `bellwether serve` will have them: the name, the directory, the port
-    #[command(flatten)]
-    pub settings: WrittenSettings,
-}
-
 impl Snapshot {
     pub fn run(self) -> Result<(), Failure> {
         match self.action {
             SnapshotAction::Save(save) => save.run(),
             SnapshotAction::Status { file, .. } if file.is_dir() => etcd_data::describe(&file),
             SnapshotAction::Status { file, check } => {
+                let backup = open(&file, &check)?;
                 let Restored { keys, revision, .. } =
-                    open(&file, &check)?.look(&Workers::Threads).map_err(cannot("read", &file))?;
+                    backup.look(&Workers::Threads).map_err(cannot("read", &file))?;
+                if backup.is_open_in_etcd().map_err(cannot("read", &file))? {
+                    output::note(OPEN_IN_ETCD);
+                }
                 output::line(format_args!("{}: {keys} keys at revision {revision}, complete", file.display()))
             }
             SnapshotAction::Restore(restore) => restore.run(),
@@ -132,41 +126,17 @@ impl Save {
         if !self.data_dir.is_empty() {
             return self.report(endpoints::run(Call::Read, save_stopped(&self.data_dir, &self.file))?);
         }
-        let client = self.endpoints.client()?;
-        let Some(every) = self.every else {
-            return self.report(endpoints::run(Call::Read, save(&client, &self.file, self.max_rate, &[]))?);
+        let access = self.endpoints.access()?;
+        if let Some(every) = self.every {
+            return schedule::run(&self, every, &access);
+        }
+        let client = access.client()?;
+        let saving = async {
+            let saved = save(&client, &self.file, self.max_rate, &[]).await?;
+            note_if_open_in_etcd(&access, &client).await;
+            Ok(saved)
         };
-        fs::create_dir_all(&self.file).map_err(cannot("create", &self.file))?;
-        endpoints::run(Call::Read, async {
-            let mut known_others = 0;
-            loop {
-                let saving = async {
-                    let label = rotation::label(&client).await?;
-                    let file = rotation::next_file(&self.file, &label);
-                    save(&client, &file, self.max_rate, &label).await.map(|saved| (saved, file, label))
-                };
-                // A failed backup does not end the loop, because the next one may succeed.
-                match saving.await {
-                    Ok((saved, file, label)) => {
-                        // The backups go on if their reports cannot be printed.
-                        if let Err(failure) = output::done(saved) {
-                            output::note(format_args!("{}: {failure}", file.display()));
-                        }
-                        let others = rotation::forget_oldest(&file, &label, self.keep as usize)?;
-                        if std::mem::replace(&mut known_others, others) < others {
-                            output::note(format_args!(
-                                "{}: --keep leaves {others} backups alone, because they are not known to be of this cluster",
-                                self.file.display()
-                            ));
-                        }
-                    }
-                    Err(failure) => {
-                        output::note(format_args!("{}: the backup failed: {failure}", self.file.display()))
-                    }
-                }
-                tokio::time::sleep(every).await;
-            }
-        })
+        self.report(endpoints::run(Call::Read, saving)?)
     }
 
     /// Prints the line about a backup, but not into the backup.
@@ -176,6 +146,20 @@ impl Save {
         }
         output::note(saved);
         Ok(())
+    }
+}
+
+/// Warns if authentication is on in the cluster that has just sent a backup.
+async fn note_if_open_in_etcd(access: &Access, client: &Client) {
+    if access.password.is_none() && access.token.is_none() && access.tls.certificate.is_none() {
+        return;
+    }
+    // The question needs a quorum, which a backup does not. Without an answer, the credentials decide.
+    let status = tokio::time::timeout(SHORT_PATIENCE, client.call("/v3/auth/status", "{}".to_owned())).await;
+    let status =
+        status.ok().and_then(|status| serde_json::from_slice::<serde_json::Value>(&status.ok()?).ok());
+    if status.is_none_or(|status| status["enabled"] == true) {
+        output::note(OPEN_IN_ETCD);
     }
 }
 
@@ -226,7 +210,7 @@ async fn save(client: &Client, path: &Path, max_rate: Option<u32>, label: &[u8])
         if others > 0 {
             download.set_patience(SHORT_PATIENCE);
         }
-        let target = Target::open(path).map_err(cannot("write to", name_of(path)))?;
+        let target = Target::open_new_private(path).map_err(cannot("write to", name_of(path)))?;
         let is_file = target.is_file();
         match write(&mut download, &target, path, max_rate).await {
             Ok(bytes) => {
@@ -289,7 +273,8 @@ async fn write(
 /// Saves the data of the stopped node whose log is the newest, and returns a line about it.
 async fn save_stopped(dirs: &[PathBuf], path: &Path) -> Result<String, Failure> {
     let (_, config) = WrittenSettings::default().resolve().map_err(Failure::usage)?;
-    let (target, name) = (Target::open(path).map_err(cannot("write to", name_of(path)))?, name_of(path));
+    let (target, name) =
+        (Target::open_new_private(path).map_err(cannot("write to", name_of(path)))?, name_of(path));
     // The disk of the backup needs room for the data anyway.
     let is_beside = target.is_file() && is_writable(directory_of(path));
     let temporary = if is_beside { directory_of(path).to_owned() } else { std::env::temp_dir() };
@@ -297,6 +282,9 @@ async fn save_stopped(dirs: &[PathBuf], path: &Path) -> Result<String, Failure> 
     let Some((dir, node)) = nodes.last() else { return Err(Failure::usage("--data-dir names no directory")) };
     write_to(target.file(), path, async |out| stopped::write_backup((dir, node), out, name).await).await?;
     target.finish().map_err(cannot("write to", name))?;
+    if node.auth_enabled() {
+        output::note(OPEN_IN_ETCD);
+    }
     let last = node.last.map_or_else(|| "no entry".to_owned(), |last| format!("entry {last}"));
     Ok(format!("{}: revision {}, from {} with {last}", path.display(), node.revision, dir.display()))
 }
@@ -324,35 +312,7 @@ fn open(path: &Path, check: &Check) -> Result<BackupFile<File>, Failure> {
 impl RestoreFile {
     fn run(self) -> Result<(), Failure> {
         let config = self.new.config()?;
-        let backup = open(&self.file, &self.check)?;
+        let backup = self.new.prepare(open(&self.file, &self.check)?)?;
         endpoints::run(Call::Write, self.new.found(&config, &backup))
-    }
-}
-
-impl Restore {
-    /// The settings of the flags, completed from the environment and from the file of `--config`.
-    fn written(&self) -> WrittenSettings {
-        let mut written = self.settings.clone();
-        settings::complete(&mut written);
-        written
-    }
-
-    pub fn config(&self) -> Result<Config, Failure> {
-        self.written().resolve().map(|(_, config)| config).map_err(Failure::usage)
-    }
-
-    /// Creates the new node's directory, and prints what it contains.
-    pub async fn found(&self, config: &Config, backup: &BackupFile<File>) -> Result<(), Failure> {
-        let dir = &config.data_dir;
-        let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
-        let restored = bellwether_node::found_with(config, &world, backup, self.bump_revision).await;
-        let restored = restored.map_err(cannot("create a node in", dir))?;
-        let Restored { keys, revision, begins_at } = restored;
-        output::done(format_args!(
-            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. Other nodes join with `bellwether serve --join URL`",
-            dir.display(),
-            config.name,
-            settings::serve_command(&self.written(), dir)
-        ))
     }
 }

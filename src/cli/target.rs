@@ -35,6 +35,15 @@ pub enum Target {
 impl Target {
     /// A file that exists keeps its owner and its permissions.
     pub fn open(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, 0o666)
+    }
+
+    /// Like [`Target::open`], but only the user can read a new file.
+    pub fn open_new_private(path: &Path) -> io::Result<Self> {
+        Self::open_with(path, PRIVATE)
+    }
+
+    fn open_with(path: &Path, new_mode: u32) -> io::Result<Self> {
         // A shell may have redirected standard output to a file, which is not ours to replace.
         let descriptor = if path == Path::new("-") { Some(1) } else { descriptor(path) };
         if let Some(number) = descriptor {
@@ -48,7 +57,7 @@ impl Target {
             return Ok(Self::Stream(File::options().write(true).open(path)?));
         }
 
-        let target = Self::of_file(path, 0o666)?;
+        let target = Self::of_file(path, new_mode)?;
         if let (Self::Whole { file, .. }, Ok(known)) = (&target, fs::metadata(path)) {
             // Only root may change the owner. For other users, the file has their name after this.
             let _ = fchown(file.as_file(), Some(known.uid()), Some(known.gid()));

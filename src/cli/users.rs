@@ -15,7 +15,7 @@ use super::endpoints::{self, Call, Endpoints};
 use super::{Failure, output};
 use bellwether_node::session::ops::KeyRange;
 
-const ROOT: &str = "root";
+pub const ROOT: &str = "root";
 
 /// Turn authentication on or off
 #[derive(Debug, clap::Args)]
@@ -166,7 +166,7 @@ fn print_all(answer: &Value, field: &str) -> Result<(), Failure> {
 }
 
 /// Reads a new password. A user who types the password must enter it twice.
-fn new_password(user: &str) -> Result<String, Failure> {
+pub fn new_password(user: &str) -> Result<String, Failure> {
     let is_typed = std::io::stdin().is_terminal();
     let password = if is_typed { ask(&format!("New password for {user}: "))? } else { from_stdin()? };
     if password.is_empty() {

@@ -169,7 +169,7 @@ impl Client {
 
     /// Starts to receive a long reply, such as a backup, in parts.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
-        let mut unreachable = Vec::new();
+        let (mut unreachable, mut refusal) = (Vec::new(), None);
         for endpoint in &self.inner.endpoints {
             let response = match self.inner.transport.begin(endpoint, &Ask::get(path)).await {
                 Ok(response) => response,
@@ -184,10 +184,14 @@ impl Client {
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_REFUSAL_BYTES).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            // The reply is a refusal, so this returns an error.
-            reply::call_result(&Response::from_parts(head, body))?;
+            // A node that is not ready, or cannot read its data, says nothing about the next one.
+            let is_about_node = head.status.is_server_error();
+            match reply::call_result(&Response::from_parts(head, body)) {
+                Err(error) if !is_about_node => return Err(error),
+                refused => refusal = refusal.or(refused.err()),
+            }
         }
-        Err(Error::Unreachable { why: unreachable.join("; ") })
+        Err(refusal.unwrap_or_else(|| Error::Unreachable { why: unreachable.join("; ") }))
     }
 
     /// Posts JSON to a path at the node that leads.

@@ -41,8 +41,7 @@ pub fn next_file(dir: &Path, label: &[u8]) -> PathBuf {
 
 /// The label for the backups of the client's cluster.
 pub async fn label(client: &Client) -> Result<Vec<u8>, Failure> {
-    let mut failure =
-        Failure::error("no node names its cluster").hint("if authentication is on, log in as root");
+    let mut failure = Failure::error("no node names its cluster");
     for endpoint in client.endpoints() {
         match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
             Ok(status) => {
@@ -54,7 +53,9 @@ pub async fn label(client: &Client) -> Result<Vec<u8>, Failure> {
             Err(error) => failure = error.into(),
         }
     }
-    Err(failure)
+
+    // `/status` does not refuse a bad login, but only leaves the cluster out. A request for a backup gets the reason.
+    Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
 }
 
 fn label_of(cluster: &str) -> Vec<u8> {

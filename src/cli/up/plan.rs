@@ -255,7 +255,7 @@ fn check_nodes_fit(dir: &Path, shape: &Shape) -> Result<(), Failure> {
         format!("{} has the data of {}, but cluster.json is missing", dir.display(), names.join(", "));
     Err(Failure::error(message).hint(match usize::from(*last) == found.len() {
         true => format!("put that file back, or continue with these nodes: add --nodes {last}"),
-        false => "put that file back, or salvage the data with `bellwether recover`".to_owned(),
+        false => bellwether_base::advice::PUT_BACK_OR_SALVAGE.to_owned(),
     }))
 }
 

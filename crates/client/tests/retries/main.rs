@@ -283,3 +283,15 @@ async fn a_callers_key_is_sent_only_to_a_cluster_that_remembers_it() {
     put(&client, LONG).await.expect("done");
     assert!(old.headers("PUT", "idempotency-key").is_empty());
 }
+
+#[tokio::test]
+async fn a_download_tries_the_next_node_unless_the_request_itself_is_refused() {
+    let refusing = |status| Toy::start(move |_| Act::Reply(status, r#"{"error":"no"}"#.to_owned()));
+    let (damaged, strict) = (refusing(503).await, refusing(401).await);
+    let sound = Toy::start(|_| Act::Reply(200, "data".to_owned())).await;
+    let download = async |first: &Toy| {
+        Client::new([&first.url, &sound.url]).expect("valid").download("/v1/snapshot").await.is_ok()
+    };
+    assert!(download(&damaged).await && !download(&strict).await);
+    assert_eq!(sound.count("GET"), 1);
+}
