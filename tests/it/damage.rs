@@ -104,9 +104,7 @@ async fn damaged_everywhere(damage: Damage) {
                 Err(code) => {
                     let log = cluster.log(0);
                     assert_eq!(code, Some(1), "{told}:\n{log}");
-                    // redb panics on damage when built for debugging, and reports it otherwise.
-                    let redb = cfg!(debug_assertions) && log.contains("tree_store");
-                    assert!(!log.contains("panicked") || redb, "{told}:\n{log}");
+                    assert!(!log.contains("panicked"), "{told}:\n{log}");
                     refused.push(told);
                 }
             }

@@ -143,6 +143,29 @@ async fn members_that_are_down_and_the_lost_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_majority_of_lost_disks_leads_to_recover() {
+    let cluster = Cluster::started(3, &[]).await;
+    cluster.put(0, "/key/a?forward=true&ack=all", "1").await.expect(200);
+    for lost in [1, 2] {
+        cluster.kill9(lost);
+    }
+    // Without a majority, nobody can let the nodes in again.
+    cluster.wait_status(0, |status| status["role"] != "leader").await;
+    for lost in [1, 2] {
+        cluster.wipe(lost);
+        cluster.start(lost).await;
+    }
+
+    eventually(PATIENCE, || async {
+        let said = [cluster.get(1, "/readyz").await.text(), told(&doctor(&cluster, &[]).await)];
+        let is_safe =
+            |said: &String| said.contains("keep the remaining") && said.contains("bellwether recover");
+        if said.iter().all(is_safe) { Ok(()) } else { Err(said.join("\n")) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_hung_disk() {
     let (lab, leader, _, _load) = busy_lab().await;
     slow_down_disk(&lab.cluster, leader, 60_000).await;

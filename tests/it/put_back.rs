@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Request, copy_dir, eventually};
+use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, copy_dir, eventually};
 
 const WRITES: usize = 50;
 
@@ -76,10 +76,54 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     assert_eq!(cluster.wait_exit(restored).await, Some(1));
     assert!(cluster.told(restored, "put back to an older one"));
 
+    // A supervisor starts it again and again, also while nobody who knows better is running.
+    let refused = Files::read(&cluster.data_dir(restored));
+    cluster.kill9(witness);
+    for _ in 0..3 {
+        assert_eq!(cluster.try_start(restored).await, Err(Some(1)));
+    }
+    assert!(cluster.told(restored, "was refused at an earlier start, and stays refused"));
+    assert_eq!(Files::read(&cluster.data_dir(restored)).changes(&refused), Vec::<&String>::new());
+
+    cluster.start(witness).await;
     cluster.start(leader).await;
     let leader = cluster.wait_leader().await;
     expect_all_writes(&cluster, leader).await;
     comes_back_empty(&cluster, restored).await;
+}
+
+/// The copy has more starts than the original when it first meets a member.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_has_restarted_alone_is_refused_and_leaves_no_trace() {
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let [_, cloned, _] = roles(&cluster).await;
+    cluster.stop(cloned).await;
+    let copy = keep_copy(&cluster, cloned);
+    cluster.start(cloned).await;
+    write(&cluster, cluster.wait_leader().await).await;
+    for i in 0..3 {
+        cluster.stop(i).await;
+    }
+
+    let (dir, original) = (cluster.data_dir(cloned), cluster.data_dir(cloned).with_extension("original"));
+    std::fs::rename(&dir, &original).expect("moved");
+    copy_dir(&copy, &dir);
+    for _ in 0..3 {
+        cluster.start(cloned).await;
+        cluster.kill9(cloned);
+    }
+    let others = crate::support::others(cloned);
+    for other in others {
+        cluster.start(other).await;
+    }
+    cluster.wait_leader_among(&others).await;
+    cluster.spawn(cloned);
+    assert_eq!(cluster.wait_exit(cloned).await, Some(1));
+
+    put_back(&cluster, cloned, &original);
+    cluster.start(cloned).await;
+    cluster.wait_equal_hashes().await;
+    expect_all_writes(&cluster, cloned).await;
 }
 
 /// A copy of a running node knows all its runs, but not the last acknowledgements.

@@ -94,6 +94,9 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 async fn a_cluster_is_upgraded_and_taken_back_under_load() {
     let before = std::env::var_os("BELLWETHER_BEFORE").expect("tests/upgrade/run sets it");
     let before = PathBuf::from(before);
+    // A release that has `doctor` also has the newest log format, so nothing sets it apart in a report.
+    let help = std::process::Command::new(&before).args(["help", "doctor"]).output().expect("it runs");
+    let is_older = !help.status.success();
     let cluster = Arc::new(Cluster::new(3, &[]));
     for i in 0..3 {
         cluster.start_version(i, &before).await;
@@ -106,12 +109,12 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
         cluster.wait_exit(i).await;
         cluster.start(i).await;
         cluster.wait_leader().await;
-        doctor_names_the_older_members(&cluster, 2 - i).await;
+        doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;
     }
     workload.wait_progress(50).await;
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
     write_as_usual(&cluster);
-    assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
+    assert!(!is_older || run(&cluster, "upgrade status").contains("a rollback is possible"));
     for i in 0..3 {
         workload.wait_progress(50).await;
         cluster.term(i);

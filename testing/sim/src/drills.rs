@@ -163,11 +163,11 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
         }
         Bug::StartNotChecked => {
             // A clone from the last run starts while the original is down. The leader can tell, the third node cannot.
+            // The leader answers late, because its refusal ends the clone.
             let down = [(4500, Fault::Crash(Whom::Node(1))), (7000, Fault::Restart)];
-            script(
-                &mut plan,
-                [down, [(FOUNDED, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))]].concat(),
-            );
+            let clone = [(FOUNDED, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))];
+            let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 250, clock_goes_on: true }))];
+            script(&mut plan, [&down[..], &clone, &late].concat());
         }
         Bug::PagesNotVerified | Bug::DamageIgnored => {
             // After a clean stop, the node reads its rows from the disk instead of a cache.

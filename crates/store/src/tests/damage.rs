@@ -128,8 +128,10 @@ async fn a_scrub_takes_no_write_for_damage() {
 
 #[tokio::test]
 async fn after_a_read_error_nothing_is_written_and_the_next_start_has_everything() {
-    let mut bench = Bench::on(filled().await);
-    let (right, file) = (answers(&bench.store), bench.disk.contents(STATE_FILE));
+    let sound = filled().await;
+    let right = answers(&Bench::on(sound.copy()).store);
+    let mut bench = Bench::on(sound);
+    let file = bench.disk.contents(STATE_FILE);
     bench.disk.fail_next_read(STATE_FILE).expect("a table");
     assert!(bench.store.state_hash().is_err());
     assert!(bench.store.until_damaged().await.contains(STATE_FILE));

@@ -1,0 +1,197 @@
+//! Tables that are damaged while their node runs. No client sees the damage, and the node repairs itself.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::support::{
+    Cluster, Files, PATIENCE, PATIENT, Request, Settings, Workload, bellwether, eventually, open_files,
+    others, seed, told,
+};
+
+const QUICK_SCRUB: (&str, &str) = ("BELLWETHER_SCRUB_INTERVAL_MS", "200");
+const NO_SCRUB: (&str, &str) = ("BELLWETHER_SCRUB_INTERVAL_MS", "0");
+const REPAIRED: &str = "Repaired the table with a snapshot from";
+const BALANCE: &str = "balance=1000000";
+
+async fn put_balance(cluster: &Cluster) {
+    cluster.put(0, "/key/account?forward=true&ack=all", &json!(BALANCE).to_string()).await.expect(200);
+}
+
+async fn expect_balance(cluster: &Cluster, i: usize) {
+    let read = Request::get("/key/account?consistency=linearizable");
+    cluster.send_until(i, read, 200).await.expect_json(200, json!({"value": BALANCE}));
+}
+
+/// Waits until the node's table has the balance, and flips a bit of its first digit. Free pages may have it, too.
+async fn flip_balance(cluster: &Cluster, i: usize) {
+    let path = cluster.data_dir(i).join("state.redb");
+    let places = eventually(PATIENCE, || async {
+        let table = fs::read(&path).map_err(|error| error.to_string())?;
+        let places = table.windows(BALANCE.len()).enumerate().filter(|(_, text)| *text == BALANCE.as_bytes());
+        Some(places.map(|(at, _)| at as u64).collect::<Vec<_>>())
+            .filter(|it| !it.is_empty())
+            .ok_or("not flushed".to_owned())
+    })
+    .await;
+
+    let file = File::options().write(true).open(&path).expect("a table");
+    for place in places {
+        file.write_all_at(b"9", place + "balance=".len() as u64).expect("written");
+    }
+}
+
+/// Waits for the node's `nth` repair, and until it serves again.
+async fn wait_repaired(cluster: &Cluster, i: usize, nth: usize) {
+    eventually(PATIENCE, || async {
+        let log = cluster.log(i);
+        if log.matches(REPAIRED).count() == nth { Ok(()) } else { Err(log) }
+    })
+    .await;
+    cluster.send_until(i, Request::get("/readyz"), 200).await;
+}
+
+/// Writes until the page with the balance is full, so that no flush replaces it with a sound one from memory.
+async fn bury_balance(cluster: &Cluster) {
+    let filler = json!("x".repeat(1000)).to_string();
+    for key in 0..20 {
+        cluster.put(0, &format!("/key/filler/{key}?forward=true&ack=all"), &filler).await.expect(200);
+    }
+    for i in 0..cluster.len() {
+        let body = json!({}).to_string();
+        cluster.post(i, "/v3/maintenance/defragment", &body).await.expect(200);
+    }
+}
+
+async fn cluster_with_balance(size: usize, env: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::started(size, env).await;
+    put_balance(&cluster).await;
+    bury_balance(&cluster).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_and_then_a_follower_repair_themselves_under_writes() {
+    let seed = seed();
+    println!("TEST_SEED={seed}");
+    let cluster = Arc::new(cluster_with_balance(3, &[QUICK_SCRUB]).await);
+    let workload = Workload::start(&cluster, Settings { seed, clients: 4 });
+    workload.wait_progress(50).await;
+
+    let leader = cluster.wait_leader().await;
+    let member = cluster.status(leader).await.expect("a status")["memberId"].clone();
+    flip_balance(&cluster, leader).await;
+    wait_repaired(&cluster, leader, 1).await;
+    workload.wait_progress(50).await;
+
+    let next = cluster.wait_leader().await;
+    let follower = others(leader).into_iter().find(|other| *other != next).expect("two others");
+    flip_balance(&cluster, follower).await;
+    wait_repaired(&cluster, follower, 1).await;
+    workload.wait_progress(50).await;
+
+    workload.finish().await;
+    cluster.wait_equal_hashes().await;
+    for i in 0..3 {
+        expect_balance(&cluster, i).await;
+        assert!(!cluster.told(i, "ALARM") && !cluster.told(i, "panicked"), "{}", cluster.log(i));
+    }
+    assert!(member.is_string() && cluster.status(leader).await.expect("a status")["memberId"] == member);
+    let kept = fs::read(cluster.data_dir(leader).join("state.redb.damaged")).expect("the damaged table");
+    assert!(kept.windows(9).any(|text| text == b"balance=9"));
+
+    let report = told(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
+    assert!(report.contains(&format!("{} has repaired a damaged table", cluster.name(leader))), "{report}");
+}
+
+/// The node starts again within its process, so whatever a run leaves behind would add up.
+#[tokio::test(flavor = "multi_thread")]
+async fn repairs_leave_no_file_open() {
+    let cluster = cluster_with_balance(3, &[QUICK_SCRUB, PATIENT]).await;
+    let [follower, _] = others(cluster.wait_leader().await);
+    let files = open_files(cluster.pid(follower));
+    for nth in 1..=5 {
+        flip_balance(&cluster, follower).await;
+        wait_repaired(&cluster, follower, nth).await;
+    }
+    eventually(PATIENCE, || async {
+        let now = open_files(cluster.pid(follower));
+        if now <= files + 2 { Ok(()) } else { Err(format!("{files} files before, {now} now")) }
+    })
+    .await;
+}
+
+/// The large values push the balance out of the node's memory, so that the backup reads it from the disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_that_meets_damage_does_not_contain_it() {
+    let cluster = cluster_with_balance(3, &[NO_SCRUB, PATIENT]).await;
+    let large = json!("x".repeat(1_000_000)).to_string();
+    for key in 0..12 {
+        cluster.put(0, &format!("/key/large/{key}?forward=true&ack=all"), &large).await.expect(200);
+    }
+    cluster.wait_equal_hashes().await;
+    let damaged = cluster.wait_leader().await;
+    flip_balance(&cluster, damaged).await;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("backup.db");
+    let save = ["snapshot", "save", file.to_str().expect("utf-8"), "--endpoint", &cluster.url(damaged)];
+    let saved = bellwether(&save);
+    let has =
+        |text: &str| fs::read(&file).is_ok_and(|it| it.windows(text.len()).any(|it| it == text.as_bytes()));
+    assert!(!has("balance=9") && saved.status.success() == has(BALANCE), "{}", told(&saved));
+
+    wait_repaired(&cluster, damaged, 1).await;
+    cluster.wait_equal_hashes().await;
+    expect_balance(&cluster, damaged).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_stops_and_names_the_file_and_the_way_out() {
+    let cluster = cluster_with_balance(1, &[QUICK_SCRUB]).await;
+    flip_balance(&cluster, 0).await;
+    assert_eq!(cluster.wait_exit(0).await, Some(1));
+    let log = cluster.log(0);
+    let last = log.lines().last().unwrap_or_default();
+    assert!(last.contains("state.redb") && last.contains("`bellwether recover`"), "{log}");
+
+    // The way out works, because the log still begins with the first entry.
+    let (old, new) = (cluster.data_dir(0).with_extension("old"), cluster.data_dir(0));
+    fs::rename(&new, &old).expect("moved");
+    let (old, new, port) =
+        (old.display().to_string(), new.display().to_string(), cluster.port(0).to_string());
+    let flags = ["--data-dir", &new, "--port", &port, "--node-id", cluster.name(0)];
+    let recovered = bellwether(&[&["recover", &old, "--apply"][..], &flags].concat());
+    assert!(recovered.status.success(), "{}", told(&recovered));
+    cluster.start_alone(0).await;
+    expect_balance(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_sound_member_nothing_changes_until_one_returns() {
+    let cluster = cluster_with_balance(3, &[]).await;
+    for i in 0..3 {
+        cluster.stop(i).await;
+    }
+    flip_balance(&cluster, 0).await;
+    flip_balance(&cluster, 1).await;
+    let before = Files::read(&cluster.data_dir(0));
+
+    cluster.spawn(0);
+    cluster.spawn(1);
+    assert_eq!((cluster.wait_exit(0).await, cluster.wait_exit(1).await), (Some(1), Some(1)));
+    assert!(cluster.told(0, "no member has sent a sound table"), "{}", cluster.log(0));
+    assert_eq!(Files::read(&cluster.data_dir(0)).changes(&before), Vec::<&String>::new());
+
+    // One sound member is enough, although it is no majority.
+    cluster.start(2).await;
+    for i in 0..2 {
+        cluster.spawn(i);
+        cluster.wait_told(i, REPAIRED).await;
+    }
+    cluster.wait_leader().await;
+    cluster.wait_equal_hashes().await;
+    expect_balance(&cluster, 0).await;
+}
