@@ -58,7 +58,7 @@ async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     drop(saving);
     assert_eq!(mode(&home.join("backups")), 0o700);
 
-    done(&cluster, home, "login root", "root\n").await;
+    done(&cluster, home, "login --user root --password-file -", "root\n").await;
     let ended = run(&cluster, home, schedule, "").await;
     assert_eq!(ended.status.code(), Some(7), "{}", told(&ended));
     assert!(told(&ended).contains("no more backups are saved"), "{}", told(&ended));

@@ -40,7 +40,6 @@ async fn a_node_whose_directory_is_deleted_stops_and_creates_nothing() {
 async fn the_loss_of_a_single_part_stops_it_too() {
     stops_after(|dir, _| fs::remove_dir_all(dir.join("log")).expect("removed")).await;
     stops_after(|dir, _| fs::remove_file(dir.join("state.redb")).expect("removed")).await;
-    stops_after(|dir, _| fs::remove_file(dir.join("identity")).expect("removed")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,8 +11,8 @@ use crate::support::{
     others, seed, told,
 };
 
-const QUICK_SCRUB: (&str, &str) = ("BELLWETHER_SCRUB_INTERVAL_MS", "200");
-const NO_SCRUB: (&str, &str) = ("BELLWETHER_SCRUB_INTERVAL_MS", "0");
+const QUICK_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "200");
+const NO_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "0");
 const REPAIRED: &str = "Repaired the table with a snapshot from";
 const BALANCE: &str = "balance=1000000";
 
@@ -43,11 +43,11 @@ async fn flip_balance(cluster: &Cluster, i: usize) {
     }
 }
 
-/// Waits for the node's `nth` repair, and until it serves again.
+/// Waits for the node's `nth` repair, and until it serves again. The log leaves out repeated warnings, but no start.
 async fn wait_repaired(cluster: &Cluster, i: usize, nth: usize) {
     eventually(PATIENCE, || async {
         let log = cluster.log(i);
-        if log.matches(REPAIRED).count() == nth { Ok(()) } else { Err(log) }
+        if log.contains(REPAIRED) && log.matches("Starting again").count() == nth { Ok(()) } else { Err(log) }
     })
     .await;
     cluster.send_until(i, Request::get("/readyz"), 200).await;
@@ -123,16 +123,14 @@ async fn repairs_leave_no_file_open() {
     .await;
 }
 
-/// The large values push the balance out of the node's memory, so that the backup reads it from the disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_meets_damage_does_not_contain_it() {
-    let cluster = cluster_with_balance(3, &[NO_SCRUB, PATIENT]).await;
-    let large = json!("x".repeat(1_000_000)).to_string();
-    for key in 0..12 {
-        cluster.put(0, &format!("/key/large/{key}?forward=true&ack=all"), &large).await.expect(200);
-    }
-    cluster.wait_equal_hashes().await;
-    let damaged = cluster.wait_leader().await;
+    let cluster = cluster_with_balance(3, &[NO_SCRUB]).await;
+    // After a clean stop, the node has no row in memory, so the backup reads the balance from the disk.
+    let damaged = 1;
+    cluster.stop(damaged).await;
+    cluster.start(damaged).await;
+    cluster.send_until(damaged, Request::get("/readyz"), 200).await;
     flip_balance(&cluster, damaged).await;
 
     let dir = tempfile::tempdir().expect("a directory");

@@ -60,6 +60,9 @@ fn whole(file: Arc<dyn File>) -> io::Result<()> {
         // redb could go back to the previous commit, but the log may no longer have the entries
         // since then.
         Err(DatabaseError::RepairAborted) => Err(damaged("a checksum does not match")),
+        Err(DatabaseError::Storage(StorageError::Corrupted(why))) if why.starts_with("Primary") => {
+            Err(damaged("a checksum does not match"))
+        }
         Err(DatabaseError::Storage(StorageError::Io(error))) => match error.kind() {
             io::ErrorKind::UnexpectedEof => Err(damaged("it has been cut short")),
             io::ErrorKind::InvalidData => Err(damaged(&error.to_string())),

@@ -23,6 +23,7 @@ use super::tail::{Tail, TailEntry};
 use super::times::Times;
 use super::types::{AppliedState, KeyValue, ReadError};
 use bellwether_base::env::Disk;
+use bellwether_base::env::fenced_disk;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Revision};
@@ -256,7 +257,8 @@ impl SharedStore {
 
     /// Remembers a fatal error and returns it. Only the first error is kept.
     pub fn fail(&self, error: io::Error) -> io::Error {
-        if self.failed.set((error.kind(), format!("the store failed: {error}"))).is_ok() {
+        let is_first = self.failed.set((error.kind(), format!("the store failed: {error}"))).is_ok();
+        if is_first && error.kind() != fenced_disk::CLOSED {
             tracing::error!(%error, "the store failed and accepts no more entries");
         }
         self.check().err().unwrap_or(error)

@@ -22,6 +22,7 @@ use super::sweep::{self, Swept};
 use super::table::{Meta, STATE_FILE, Table, View, invalid};
 use super::tail::TailEntry;
 use bellwether_base::env::Workers;
+use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::workers::Worker;
 
@@ -268,7 +269,9 @@ impl Flusher {
             None => return false,
         };
         let ended = step.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
+            if error.kind() != fenced_disk::CLOSED {
+                tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
+            }
             true
         });
         if ended {

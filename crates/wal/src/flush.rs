@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::format::{self, Checkpoint};
 use super::segment::{self, Active, Beginning, Blank, Segment, SpareSlot};
 use super::state::{Failure, FramePlace, LogBatch, LogState, Work};
+use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::{Disk, Worker};
 use bellwether_base::metrics::Metrics;
@@ -51,7 +52,9 @@ impl Flusher {
                 Work::Nothing => return,
             };
             if let Err(error) = done {
-                tracing::error!(%error, segment = self.active.number, "the log failed and accepts no more entries");
+                if error.kind() != fenced_disk::CLOSED {
+                    tracing::error!(%error, segment = self.active.number, "the log failed and accepts no more entries");
+                }
                 self.fail(&error, Vec::new());
             }
         }

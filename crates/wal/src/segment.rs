@@ -22,7 +22,7 @@ use rand::Rng;
 
 use super::format::{self, Checkpoint, SegmentHeader};
 use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
-use bellwether_base::env::{Disk, File};
+use bellwether_base::env::{Disk, File, fenced_disk};
 use bellwether_base::types::LogIndex;
 
 pub(super) const DIRECTORY: &str = "log";
@@ -282,8 +282,8 @@ pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve:
     let made = fill(disk, bytes, blank).and_then(|spare| disk.sync_dir(DIRECTORY).map(|()| spare));
     match made {
         Ok(spare) => *slot.lock() = Some(spare),
-        // This worker has outlived its log, and the next log has removed the unfinished file.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        // This worker has outlived its log: the next log has removed the unfinished file, or will.
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | fenced_disk::CLOSED) => {}
         Err(error) => tracing::warn!(%error, "cannot prepare the next log segment; continuing without it"),
     }
 }

@@ -163,10 +163,11 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
         }
         Bug::StartNotChecked => {
             // A clone from the last run starts while the original is down. The leader can tell, the third node cannot.
-            // The leader answers late, because its refusal ends the clone.
-            let down = [(4500, Fault::Crash(Whom::Node(1))), (7000, Fault::Restart)];
+            // The leader answers late, because its refusal ends the clone, and the third node first waits for an
+            // answer from the original's address.
+            let down = [(4500, Fault::Crash(Whom::Node(1))), (8000, Fault::Restart)];
             let clone = [(FOUNDED, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))];
-            let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 250, clock_goes_on: true }))];
+            let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 1300, clock_goes_on: true }))];
             script(&mut plan, [&down[..], &clone, &late].concat());
         }
         Bug::PagesNotVerified | Bug::DamageIgnored => {

@@ -106,7 +106,8 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
     let vote = Some(pb::Vote { term: u64::MAX, voted_for: 7, committed: true });
     let last = Some(pb::LogId { term: u64::MAX, index: u64::MAX });
     match method {
-        "Register" => {
+        "FetchSnapshot" => pb::FetchRequest { header, at_least: 0 }.encode_to_vec(),
+        "Register" | "CheckStart" => {
             pb::RegisterRequest { header, last, term: u64::MAX, committed: last, ..Default::default() }
                 .encode_to_vec()
         }

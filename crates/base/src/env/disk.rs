@@ -102,7 +102,7 @@ const PRIVATE_FILE: u32 = 0o600;
 /// Creates a directory unless it exists. Those who may read files with `file_mode` may also enter it. Missing
 /// directories above it get the usual mode, because they may be meant for more than this one.
 fn create_directory(dir: &Path, file_mode: u32) -> io::Result<()> {
-    if let Some(parent) = dir.parent() {
+    if let Some(parent) = dir.parent().filter(|parent| !parent.exists()) {
         std::fs::create_dir_all(parent).map_err(cannot("create", dir))?;
     }
     let mode = file_mode | (file_mode & 0o444) >> 2;

@@ -16,6 +16,9 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{Disk, File};
 
+/// The kind of error from a closed disk. A worker that has outlived its node need not report it.
+pub const CLOSED: ErrorKind = ErrorKind::NotConnected;
+
 #[derive(Default)]
 struct Fence {
     /// The reason why the disk is closed.
@@ -29,7 +32,7 @@ impl Fence {
         let _calling = self.calls.read();
         match self.closed.get() {
             None => call(),
-            Some(why) => Err(io::Error::other(why.clone())),
+            Some(why) => Err(io::Error::new(CLOSED, why.clone())),
         }
     }
 }
