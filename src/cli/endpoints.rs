@@ -324,7 +324,7 @@ pub fn ttl(text: &str) -> Result<Duration, String> {
 
 /// `5M` would be five months, and is more often a mistake for five minutes.
 fn time(text: &str) -> Option<Duration> {
-    humantime::parse_duration(text).ok().filter(|_| !text.contains('M'))
+    bellwether_base::duration::parse(text).filter(|_| !text.contains('M'))
 }
 
 /// One hour: longer than anybody waits for one reply.

@@ -64,7 +64,7 @@ struct Save {
     file: PathBuf,
 
     /// Save a backup at this interval, such as 1h, until Ctrl-C
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = schedule::interval)]
     every: Option<Duration>,
 
     /// How many backups of this cluster to keep in the directory

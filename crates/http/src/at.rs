@@ -10,6 +10,7 @@ use chrono::{
     DateTime, FixedOffset, MappedLocalTime, NaiveDate, NaiveTime, Offset, SecondsFormat, TimeZone, Utc,
 };
 
+use bellwether_base::duration;
 use bellwether_base::types::Revision;
 
 const FORMS: &str = "write a revision, '10 minutes ago', '2026-01-31 14:30' or 2026-01-31T14:30:00Z";
@@ -71,7 +72,7 @@ fn ago(text: &str) -> Result<Option<Duration>, String> {
     }
     let span = lower.strip_suffix("ago").unwrap_or(&lower);
     let one = span.strip_prefix("a ").or(span.strip_prefix("an ")).map(|unit| format!("1{unit}"));
-    let Ok(time) = humantime::parse_duration(one.as_deref().unwrap_or(span).trim()) else { return Ok(None) };
+    let Some(time) = duration::parse(one.as_deref().unwrap_or(span).trim()) else { return Ok(None) };
     if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
         return Err("M is ambiguous: it can mean minutes or months; write the word".to_owned());
     }

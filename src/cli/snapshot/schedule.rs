@@ -17,6 +17,10 @@ use crate::cli::{Exit, Failure, cannot, output};
 
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";
 
+pub fn interval(text: &str) -> Result<Duration, String> {
+    bellwether_base::duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())
+}
+
 pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
     let (client, dir) = (access.client()?, &options.file);
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(cannot("create", dir))?;

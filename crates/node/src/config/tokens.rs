@@ -37,8 +37,7 @@ impl FromStr for AuthToken {
                 "pub-key" => public_key = Some(value.into()),
                 "priv-key" => private_key = Some(value.into()),
                 "ttl" => {
-                    ttl = humantime::parse_duration(value)
-                        .ok()
+                    ttl = bellwether_base::duration::parse(value)
                         .filter(|ttl| ttl.as_secs() > 0)
                         .ok_or_else(bad)?
                 }
