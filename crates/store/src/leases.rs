@@ -79,6 +79,11 @@ impl Leases {
             .flat_map(move |(_, keys)| keys.range::<Bytes, _>((start, Bound::Unbounded)))
     }
 
+    /// The lease's first key that is not below `start`.
+    pub fn first_key_from(&self, id: i64, start: &[u8]) -> Option<&Bytes> {
+        self.by_id.get(&id)?.1.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next()
+    }
+
     /// The leases after `after`, ordered by deadline.
     pub fn by_deadline(&self, after: Option<(u64, i64)>) -> impl Iterator<Item = (u64, i64)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);

@@ -130,7 +130,8 @@ impl StoreState {
     /// The end of a lease deletes its keys, so the caller needs the permission to write all of
     /// them.
     fn authorize_lease(&self, rights: &Rights, id: i64) -> Result<(), Unauthorized> {
-        self.leases.keys(id).try_for_each(|key| rights.allow(Access::WriteKey(key)))
+        let is_allowed = rights.write.contain_all(|start| self.leases.first_key_from(id, start));
+        if is_allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
     }
 
     fn authorize_txn(&self, rights: &Rights, txn: &Txn) -> Result<(), Unauthorized> {

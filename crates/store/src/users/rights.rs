@@ -89,6 +89,19 @@ impl Spans {
         self.around(key).is_some_and(|span| span.end.as_ref().is_none_or(|end| key < *end))
     }
 
+    /// Whether the spans contain all keys of a sorted set, of which `first_from` returns the first key that is not
+    /// below its argument. It looks at one key of each span, so a large set costs no more than a small one.
+    pub fn contain_all<'a>(&self, first_from: impl Fn(&[u8]) -> Option<&'a Bytes>) -> bool {
+        let mut next = first_from(&[]);
+        while let Some(key) = next {
+            if !self.contain(key) {
+                return false;
+            }
+            next = self.around(key).and_then(|span| first_from(span.end.as_ref()?));
+        }
+        true
+    }
+
     /// Whether the range lies within a single span. An empty range is covered if its start is, as
     /// in etcd.
     pub fn cover(&self, range: &KeyRange) -> bool {
@@ -103,5 +116,35 @@ impl Spans {
             (Some(_), None) => false,
             (Some(last), Some(end)) => start < *last && end <= last,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_set_is_judged_like_each_of_its_keys_with_one_look_for_each_span() {
+        let all = ["a", "a\0", "b", "c", "cc", "d", "e", "z"].map(Bytes::from);
+        let ranges = [
+            KeyRange::One("a".into()),
+            KeyRange::Between("c".into(), "d".into()),
+            KeyRange::From("e".into()),
+        ];
+        let spans = Spans::of(ranges.iter().map(Span::of));
+
+        for subset in 0..1 << all.len() {
+            let keys: Vec<&Bytes> =
+                (0..all.len()).filter(|i| subset >> i & 1 == 1).map(|i| &all[i]).collect();
+            let looks = Cell::new(0);
+            let contained = spans.contain_all(|start| {
+                looks.update(|looks| looks + 1);
+                keys.iter().copied().find(|key| *key >= start)
+            });
+            assert_eq!(contained, keys.iter().all(|key| spans.contain(key)), "{keys:?}");
+            assert!(looks.get() <= ranges.len(), "{keys:?}");
+        }
     }
 }
