@@ -15,6 +15,19 @@ async fn one() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_condition_that_would_be_ignored_is_refused() {
+    let node = one().await;
+    node.put(0, "/key/a", "1").await.expect(200);
+    node.ask(0, Request::delete("/v1/keys?prefix=a").header("if-match", "\"999\"")).await.expect(400);
+    node.get(0, "/key/a").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_span_beyond_the_longest_one_is_refused() {
+    one().await.get(0, "/v1/revision?at=18446744073709551615s1000ms").await.expect(400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn json_comes_back_as_sent() {
     let node = one().await;
     for sent in [

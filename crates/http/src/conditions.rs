@@ -5,8 +5,23 @@ use http::{HeaderMap, HeaderName, header};
 
 use super::error::ApiError;
 use super::query::digits;
+use crate::routes::{HttpSurface, Route};
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Condition;
+
+/// The writes that take a condition. The schemas say the same, but are too costly to build for each request.
+const CONDITIONAL: [Route; 3] = [Route::PutKey, Route::DeleteKey, Route::Increment];
+
+/// Refuses a condition on a write that would ignore it, although its client relies on the condition.
+pub fn check(surface: &HttpSurface, headers: &HeaderMap) -> Result<(), ApiError> {
+    let has_condition =
+        || headers.contains_key(header::IF_MATCH) || headers.contains_key(header::IF_NONE_MATCH);
+    if surface.method.is_safe() || CONDITIONAL.contains(&surface.route) || !has_condition() {
+        return Ok(());
+    }
+    Err(ApiError::invalid("this request cannot have If-Match or If-None-Match")
+        .with_hint("only writes of one key can; POST /v1/txn has conditions for several"))
+}
 
 /// The condition that a write has for the key, if any.
 pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
@@ -104,6 +119,17 @@ mod tests {
             assert!(demands(header::IF_MATCH, bad).is_err(), "{bad}");
         }
         assert!(demands(header::IF_NONE_MATCH, "\"12\"").is_err());
+    }
+
+    #[test]
+    fn each_write_takes_a_condition_as_its_schema_says_or_refuses_it() {
+        for surface in crate::routes::HTTP.iter().filter(|surface| !surface.method.is_safe()) {
+            for name in [header::IF_MATCH, header::IF_NONE_MATCH] {
+                let is_taken = check(surface, &headers(name, "*")).is_ok();
+                assert_eq!(is_taken, surface.route.schema().is_conditional, "{:?}", surface.route);
+            }
+            assert!(check(surface, &HeaderMap::new()).is_ok());
+        }
     }
 
     #[test]

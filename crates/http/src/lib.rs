@@ -255,6 +255,7 @@ async fn admit_and_handle<B: RequestBody>(
     };
     let (parts, body) = request.into_parts();
     idempotency::check(surface, &parts.headers)?;
+    conditions::check(surface, &parts.headers)?;
     let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
     let route = (parts.method.as_str(), parts.uri.path());
     let session = &credentials::identify(&app.session, head, surface.terms.right, route).await?;
