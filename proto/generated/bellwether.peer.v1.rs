@@ -55,6 +55,9 @@ pub struct RegisterRequest {
     pub has_answered: bool,
     #[prost(message, optional, tag = "8")]
     pub version: ::core::option::Option<Version>,
+    /// Only in CheckStart: another member has refused this run before it promised anything, so the receiver forgets it.
+    #[prost(bool, tag = "9")]
+    pub withdraws: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterReply {

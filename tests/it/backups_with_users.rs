@@ -52,9 +52,9 @@ async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     let with_password = format!("{schedule} --user root --password-file password");
     let mut saving = command(&cluster, home, &with_password).spawn().expect("it runs");
     let mut lines = child::lines(&mut saving);
-    for _ in 0..2 {
-        assert!(child::next(&mut lines).await.contains("revision"));
-    }
+    assert!(child::next(&mut lines).await.contains("revision"));
+    fs::rename(home.join("backups"), home.join("archive")).expect("moved");
+    assert!(child::next(&mut lines).await.contains("revision"));
     drop(saving);
     assert_eq!(mode(&home.join("backups")), 0o700);
 
@@ -69,8 +69,6 @@ async fn new_files_are_private_and_existing_ones_keep_their_mode() {
     let (cluster, home) = with_users(&[]).await;
     let (home, dir) = (home.path(), cluster.data_dir(0));
     let modes = || Files::read(&dir).0.keys().map(|file| mode(&dir.join(file))).collect::<Vec<_>>();
-    assert_eq!((mode(&dir), mode(&dir.join("log"))), (0o700, 0o700));
-    assert!(modes().iter().all(|mode| *mode == 0o600), "{:?}", modes());
 
     let save = "snapshot save backup.db --user root --password-file password";
     done(&cluster, home, save, "").await;
@@ -79,8 +77,11 @@ async fn new_files_are_private_and_existing_ones_keep_their_mode() {
     done(&cluster, home, save, "").await;
     assert_eq!(mode(&home.join("backup.db")), 0o640);
 
-    // The command of the upgrade notes. It also holds for the files that the node replaces later.
     cluster.stop(0).await;
+    assert_eq!((mode(&dir), mode(&dir.join("log"))), (0o700, 0o700));
+    assert!(modes().iter().all(|mode| *mode == 0o600), "{:?}", modes());
+
+    // The command of the upgrade notes. It also holds for the files that the node replaces later.
     let opened = std::process::Command::new("chmod").args(["-R", "go+rX"]).arg(&dir).status();
     assert!(opened.expect("chmod").success());
     cluster.start(0).await;

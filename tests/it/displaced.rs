@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::put_back::keep_copy;
-use crate::support::{Cluster, Files, Request, copy_dir};
+use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
 
 /// Lets `mishap` befall the directory of a single node, which must then stop. `mishap` also gets an older copy.
 async fn stops_after(mishap: impl FnOnce(&Path, &Path)) -> Cluster {
@@ -61,11 +61,45 @@ async fn a_directory_that_was_moved_has_everything_when_it_is_put_back() {
 }
 
 /// `cp` writes into the files that are there, so each name still leads to the file that the node has open.
+fn overwrite(dir: &Path, copy: &Path) {
+    assert!(Command::new("cp").arg("-R").arg(copy.join(".")).arg(dir).status().expect("cp").success());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_files_are_overwritten_stops() {
-    let overwrite = |dir: &Path, copy: &Path| {
-        assert!(Command::new("cp").arg("-R").arg(copy.join(".")).arg(dir).status().expect("cp").success());
-    };
     let cluster = stops_after(overwrite).await;
     assert!(cluster.told(0, "was written here, and is gone"), "{}", cluster.log(0));
+}
+
+/// The copy lacks the newest segment, so the end of the log is untouched.
+#[tokio::test(flavor = "multi_thread")]
+async fn it_also_stops_if_the_log_has_moved_on_since_the_copy() {
+    let cluster = Cluster::started(1, &[("LOG_SEGMENT_BYTES", "65536"), ("SCRUB_INTERVAL_MS", "0")]).await;
+    cluster.put(0, "/key/a", "1").await.expect(200);
+    cluster.pause(0);
+    let copy = keep_copy(&cluster, 0);
+    cluster.resume(0);
+    let value = format!("\"{}\"", "x".repeat(10_000));
+    for _ in 0..30 {
+        cluster.send_until(0, Request::put("/key/a", value.clone()), 200).await;
+    }
+    let table = |dir: &Path| fs::read(dir.join("state.redb")).expect("a table");
+    eventually(PATIENCE, || async {
+        if table(&cluster.data_dir(0))[..512] == table(&copy)[..512] {
+            Err("no commit yet".to_owned())
+        } else {
+            Ok(())
+        }
+    })
+    .await;
+
+    cluster.pause(0);
+    overwrite(&cluster.data_dir(0), &copy);
+    cluster.resume(0);
+    eventually(PATIENCE, || async {
+        let _ = cluster.send(0, Request::put("/key/b", "1")).await;
+        if cluster.runs(0) { Err("it still runs".to_owned()) } else { Ok(()) }
+    })
+    .await;
+    assert_eq!(cluster.wait_exit(0).await, Some(1), "{}", cluster.log(0));
 }

@@ -126,6 +126,70 @@ async fn a_copy_that_has_restarted_alone_is_refused_and_leaves_no_trace() {
     expect_all_writes(&cluster, cloned).await;
 }
 
+/// The only member that runs when the copy starts has missed the original's last start.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_refused_late_takes_its_registration_back() {
+    let (cluster, cloned, unaware) = (Cluster::started(5, &[]).await, 1, 4);
+    cluster.stop(unaware).await;
+    cluster.stop(cloned).await;
+    let copy = keep_copy(&cluster, cloned);
+    cluster.start(cloned).await;
+    write(&cluster, cluster.wait_leader().await).await;
+    (0..4).for_each(|i| cluster.kill9(i));
+
+    let (dir, original) = (cluster.data_dir(cloned), cluster.data_dir(cloned).with_extension("original"));
+    std::fs::rename(&dir, &original).expect("moved");
+    copy_dir(&copy, &dir);
+    let peers = || std::fs::read(cluster.data_dir(unaware).join("peers")).expect("a file");
+    cluster.start(unaware).await;
+    let before = peers();
+    cluster.start(cloned).await;
+    eventually(PATIENCE, || async {
+        if peers() == before { Err("not recorded".to_owned()) } else { Ok(()) }
+    })
+    .await;
+
+    // Two members are no majority, so the copy cannot promise anything before this one refuses it.
+    cluster.start(0).await;
+    assert_eq!(cluster.wait_exit(cloned).await, Some(1));
+    put_back(&cluster, cloned, &original);
+    for i in [cloned, 2, 3] {
+        cluster.start(i).await;
+    }
+    cluster.wait_leader().await;
+    cluster.wait_equal_hashes().await;
+    expect_all_writes(&cluster, cloned).await;
+}
+
+/// The copy leads the same term as the original did, so the logs have other entries with the same ids.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_term_that_a_copy_leads_again_raises_the_alarm_at_once() {
+    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), PATIENT]).await;
+    let (restored, has_all, unaware) = (0, 1, 2);
+    cluster.put(restored, "/key/first?forward=true&ack=all", "1").await.expect(200);
+    [unaware, has_all, restored].into_iter().for_each(|i| cluster.kill9(i));
+    let copy = keep_copy(&cluster, restored);
+
+    let mut terms = Vec::new();
+    for (voter, writes) in [(has_all, 10), (unaware, 20)] {
+        put_back(&cluster, restored, &copy);
+        cluster.start(restored).await;
+        cluster.start(voter).await;
+        let leader = cluster.wait_leader().await;
+        for key in 0..writes {
+            cluster.put(leader, &format!("/key/{voter}/{key}"), "1").await.expect(200);
+        }
+        terms.push(cluster.current_term(leader).await);
+        if voter == has_all {
+            cluster.kill9(has_all);
+        }
+    }
+
+    assert_eq!(terms[0], terms[1]);
+    cluster.start(has_all).await;
+    cluster.wait_text(has_all, "/readyz", "are missing in the cluster").await;
+}
+
 /// A copy of a running node knows all its runs, but not the last acknowledgements.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {

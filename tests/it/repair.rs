@@ -53,22 +53,23 @@ async fn wait_repaired(cluster: &Cluster, i: usize, nth: usize) {
     cluster.send_until(i, Request::get("/readyz"), 200).await;
 }
 
-/// Writes until the page with the balance is full, so that no flush replaces it with a sound one from memory.
-async fn bury_balance(cluster: &Cluster) {
+async fn put_fillers(cluster: &Cluster) {
     let filler = json!("x".repeat(1000)).to_string();
     for key in 0..20 {
         cluster.put(0, &format!("/key/filler/{key}?forward=true&ack=all"), &filler).await.expect(200);
     }
-    for i in 0..cluster.len() {
-        let body = json!({}).to_string();
-        cluster.post(i, "/v3/maintenance/defragment", &body).await.expect(200);
-    }
 }
 
+/// The balance lies between other rows. A start reads the first page of rows, and each flush replaces the last one.
 async fn cluster_with_balance(size: usize, env: &[(&str, &str)]) -> Cluster {
     let cluster = Cluster::started(size, env).await;
+    put_fillers(&cluster).await;
     put_balance(&cluster).await;
-    bury_balance(&cluster).await;
+    put_fillers(&cluster).await;
+    for i in 0..size {
+        // This flushes the table.
+        cluster.post(i, "/v3/maintenance/defragment", "{}").await.expect(200);
+    }
     cluster
 }
 
@@ -104,6 +105,31 @@ async fn the_leader_and_then_a_follower_repair_themselves_under_writes() {
 
     let report = told(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
     assert!(report.contains(&format!("{} has repaired a damaged table", cluster.name(leader))), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_table_and_one_of_another_cluster_are_replaced_too() {
+    let (cluster, other) = (Cluster::started(3, &[]).await, Cluster::started(1, &[]).await);
+    other.put(0, "/key/account", "\"foreign\"").await.expect(200);
+    other.stop(0).await;
+    let table = |cluster: &Cluster, i| cluster.data_dir(i).join("state.redb");
+    cluster.stop(1).await;
+    let older = fs::read(table(&cluster, 1)).expect("a table");
+    cluster.start(1).await;
+    cluster.wait_leader().await;
+    put_balance(&cluster).await;
+    cluster.wait_equal_hashes().await;
+
+    let foreign = fs::read(table(&other, 0)).expect("a table");
+    for (i, wrong, cause) in [(1, older, "is an older copy"), (2, foreign, "belongs to another cluster")] {
+        cluster.stop(i).await;
+        fs::write(table(&cluster, i), wrong).expect("written");
+        cluster.start(i).await;
+        cluster.wait_told(i, REPAIRED).await;
+        assert!(cluster.told(i, cause), "{}", cluster.log(i));
+        expect_balance(&cluster, i).await;
+    }
+    cluster.wait_equal_hashes().await;
 }
 
 /// The node starts again within its process, so whatever a run leaves behind would add up.

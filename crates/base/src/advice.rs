@@ -25,7 +25,8 @@ advice! {
         make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
 
     /// For a node whose table is damaged, and that knows other members.
-    START_A_SOUND_MEMBER = "Start the other members, and then this node again: it repairs its table from one of them";
+    START_A_SOUND_MEMBER = "The repair needs a running member that has a sound table and this version: start or \
+        upgrade one, and then start this node again";
 
     /// For a node that has repaired its table.
     AFTER_REPAIR = "Check that machine's disk and memory. The node no longer needs state.redb.damaged, so you can \

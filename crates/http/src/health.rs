@@ -41,7 +41,8 @@ pub struct ReadyReply<'a> {
 }
 
 /// The reason why a node that has just started is not ready.
-pub const OPENING: &str = "this node still reads its data, which takes minutes for a large store";
+pub const OPENING: &str =
+    "this node still reads its data or repairs it, which takes minutes for a large store";
 /// The answer of a node with little room left. The node is ready, because reads and deletes still work.
 const NO_ROOM: &str = "writes that grow the data may be refused: the free disk space is below MIN_FREE_BYTES, or the store has nearly reached QUOTA_BACKEND_BYTES";
 

@@ -25,6 +25,10 @@ use bellwether_store::repair::DAMAGED_FILE;
 /// The newest format that this version can read, and the format that it writes.
 pub const FORMAT: u32 = 1;
 
+/// The format of an identity that records a refusal. Older versions would overlook the refusal and start, but they
+/// refuse this format.
+const REFUSED_FORMAT: u32 = 2;
+
 /// The magic number, then the format, the length and the CRC32C of the message.
 const HEADER_BYTES: usize = 20;
 const MAGIC_BYTES: usize = 8;
@@ -70,12 +74,14 @@ pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
 
 /// Returns `None` if this directory never held a node.
 pub fn load_identity(disk: &dyn Disk) -> io::Result<Option<Identity>> {
-    load(disk, &IDENTITY, |identity: &Identity| identity.format)
+    let is_refused = |identity: &Identity| identity.format == REFUSED_FORMAT && !identity.refusal.is_empty();
+    load(disk, &IDENTITY, |identity: &Identity| if is_refused(identity) { FORMAT } else { identity.format })
 }
 
 /// The identity is durable when this function returns.
 pub fn store_identity(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
-    store(disk, &IDENTITY, &Identity { format: FORMAT, ..identity.clone() })
+    let format = if identity.refusal.is_empty() { FORMAT } else { REFUSED_FORMAT };
+    store(disk, &IDENTITY, &Identity { format, ..identity.clone() })
 }
 
 /// Returns `None` if no peer was ever recorded.
@@ -119,7 +125,7 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
 fn load<M: Message + Default>(
     disk: &dyn Disk,
     kind: &FileKind,
-    format: fn(&M) -> u32,
+    format: impl Fn(&M) -> u32,
 ) -> io::Result<Option<M>> {
     let file = match disk.open(kind.path, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -229,6 +229,9 @@ impl Node {
             }
             tasks.0.shutdown().await;
             self.stop().await;
+            if let Some(running) = self.shared.running.get() {
+                running.registration.withdraw_if_refused().await;
+            }
             match exit {
                 // They have no data. The next start must not read them while this node's workers close them.
                 Exit::StartAfresh if gave_up_founding => {
@@ -360,6 +363,7 @@ impl Node {
             Arc::new(LeaderTransfer { consensus: leader, writes: writes.clone(), election });
         let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
         let comparer = self.compare_states(&registration, clocks, tasks);
+        tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
         tasks.spawn(leader_transfer.clone().give_way(health.clone()));
         tasks.spawn(gatherer.run(writes.clone()));
         tasks.spawn(confirmer);
@@ -490,11 +494,23 @@ impl Node {
     ) -> Arc<Registration> {
         let Shared { local, log, store, health, .. } = &*self.shared;
         let (local, log, store, health) = (local.clone(), log.clone(), store.clone(), health.clone());
-        let (unnamed, progress) = (Mutex::default(), Progress::new(is_first_run));
+        let (unnamed, copy_let_in, progress) =
+            (Mutex::default(), Arc::default(), Progress::new(is_first_run, &log));
         consensus.addresses().set_client_urls(runs.client_urls());
         let locator = Arc::new(Locator { local: local.clone(), consensus: consensus.clone(), unnamed });
         let looking = locator.clone().look_for_silent();
-        let start = Registration { local, consensus, locator, log, store, runs, versions, health, progress };
+        let start = Registration {
+            local,
+            consensus,
+            locator,
+            log,
+            store,
+            runs,
+            versions,
+            health,
+            progress,
+            copy_let_in,
+        };
         let registration = Arc::new(start);
         tasks.spawn(registration.clone().keep_registering());
         tasks.spawn(looking);

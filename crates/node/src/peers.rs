@@ -352,7 +352,9 @@ impl Peer for PeerService {
         // The sender has no run yet. Its start is judged when it has a table again.
         let (Admitted { running, from, .. }, _) = self.identify(&sender, first.header.as_ref())?;
         if running.consensus.view().member(from).is_none() {
-            return Err(Status::permission_denied(format!("it knows no member {from}")));
+            return Err(Status::permission_denied(format!(
+                "it knows no member {from}, so this node was removed, or has not finished joining"
+            )));
         }
         let parts = running.consensus.server().fetch_snapshot(from, first.at_least, messages).await?;
         Ok(Response::new(Box::pin(parts)))

@@ -41,7 +41,7 @@ pub use self::credentials::check_files;
 const FILES_KEPT: usize = 256;
 /// The minimum of connections for clients, however few files the process may open.
 const MIN_CONNECTIONS: usize = 16;
-/// The time that a stopping node without a leader gives the requests that it can answer alone.
+/// The time that a stopping node without a leader, or with a damaged table, gives the requests that it can still answer.
 const LAST_REPLIES: Duration = Duration::from_millis(500);
 
 /// Runs the server until SIGTERM or SIGINT, then drains it. The future is boxed for the same reason as that of
@@ -286,8 +286,10 @@ async fn run_once(
     let draining = async {
         node.drain().await;
         drop(close);
-        tokio::select! {
+        tokio::select! { biased;
             served = serving => served,
+            // The ports stay closed until the next start, so no slow client may delay a repair.
+            () = tokio::time::sleep(LAST_REPLIES), if matches!(end, End::StartAfresh) => Ok(()),
             () = async { node.leaderless().await; tokio::time::sleep(LAST_REPLIES).await } => {
                 // For example, all nodes stop at once.
                 tracing::warn!("Closing connections: there is no leader who could answer the last requests");

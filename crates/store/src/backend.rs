@@ -63,6 +63,11 @@ impl redb::StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        // Each commit changes the header. So this notices at once that an older copy was written over the file,
+        // which the new header would hide.
+        if offset == 0 {
+            self.file.verify_header().map_err(|error| self.damage.note(error))?;
+        }
         self.file.write_at(offset, data)
     }
 }

@@ -285,6 +285,9 @@ impl Meta {
 pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,
+        redb::Error::PreviousIo => {
+            io::Error::other(format!("an earlier read or write of {STATE_FILE} has failed"))
+        }
         other => io::Error::other(format!("{STATE_FILE}: {other}")),
     }
 }

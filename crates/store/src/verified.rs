@@ -72,7 +72,8 @@ impl Verified {
     /// `None` at the end of the file. They may include free pages, because only redb knows which are in use.
     pub fn scrub(&self, from: usize) -> io::Result<Option<Range<usize>>> {
         if from == 0 {
-            return self.scrub_header().map(|()| Some(0..1));
+            self.file.forget_cached(0, PAGE_BYTES as u64);
+            return self.verify_header().map(|()| Some(0..1));
         }
         self.scrub_pages(from).or_else(|_| {
             // redb may have written to a free page meanwhile, or have shortened the file.
@@ -81,10 +82,10 @@ impl Verified {
         })
     }
 
-    fn scrub_header(&self) -> io::Result<()> {
+    /// Fails unless the file has the header that redb last wrote. redb itself never reads it again.
+    pub fn verify_header(&self) -> io::Result<()> {
         let header = self.header.lock();
         let mut found = vec![0; header.len()];
-        self.file.forget_cached(0, PAGE_BYTES as u64);
         self.file.read_at(0, &mut found)?;
         if found == *header { Ok(()) } else { Err(has_changed(0)) }
     }

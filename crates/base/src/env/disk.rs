@@ -66,6 +66,14 @@ pub(super) fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> io:
     move |error| io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
 }
 
+/// What has happened if this name no longer leads to the node's file, and what to do.
+pub fn displaced(name: &str) -> String {
+    format!(
+        "DATA_DIR/{name} was deleted, moved or replaced while this node ran. {}",
+        crate::advice::DIRECTORY_DISPLACED
+    )
+}
+
 /// The error for a directory whose lock was not available.
 pub(super) fn not_locked(root: &Path, error: TryLockError) -> io::Error {
     match error {
@@ -116,7 +124,7 @@ pub struct RealDisk {
     /// may read stays readable.
     file_mode: u32,
     /// Holds the lock, which the kernel releases when the process ends, however it ends.
-    _lock: std::fs::File,
+    lock: std::fs::File,
 }
 
 impl RealDisk {
@@ -130,7 +138,18 @@ impl RealDisk {
         lock.try_lock().map_err(|error| not_locked(root, error))?;
 
         let file_mode = lock.metadata().map_err(cannot("read", &path))?.mode() & 0o666 | PRIVATE_FILE;
-        Ok(Self { root: root.to_owned(), file_mode, _lock: lock })
+        Ok(Self { root: root.to_owned(), file_mode, lock })
+    }
+
+    /// Fails if the root no longer leads to the directory whose lock this process holds. No name may change then:
+    /// the directory that is there now may belong to another process.
+    fn check_locked(&self) -> io::Result<()> {
+        let held = self.lock.metadata()?;
+        let is_held = match self.root.join(LOCK_FILE).metadata() {
+            Ok(found) => (found.dev(), found.ino()) == (held.dev(), held.ino()),
+            Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+        };
+        if is_held { Ok(()) } else { Err(io::Error::other(displaced(LOCK_FILE))) }
     }
 }
 
@@ -221,11 +240,9 @@ impl File for RealFile {
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn File>> {
         let path = self.root.join(path);
-        // The root is not made again: if it is gone, a file in a new one would only hide that.
-        if create
-            && let Some(parent) = path.parent().filter(|parent| *parent != self.root && self.root.is_dir())
-        {
-            create_directory(parent, self.file_mode)?;
+        if create {
+            self.check_locked()?;
+            path.parent().map_or(Ok(()), |parent| create_directory(parent, self.file_mode))?;
         }
         let mut options = std::fs::OpenOptions::new();
         let file =
@@ -235,11 +252,13 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.check_locked()?;
         let from = self.root.join(from);
         std::fs::rename(&from, self.root.join(to)).map_err(cannot("rename", &from))
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
+        self.check_locked()?;
         let path = self.root.join(path);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -282,6 +301,19 @@ mod tests {
         RealDisk::open(&root).expect("opens").open("second", true).expect("a file");
         std::fs::write(root.join("by-umask"), "").expect("written");
         assert_eq!(["", "second"].map(mode), [0o750, 0o640 & mode("by-umask")]);
+    }
+
+    #[test]
+    fn a_directory_that_has_taken_the_place_of_the_locked_one_is_not_changed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let root = dir.path().join("data");
+        let disk = RealDisk::open(&root).expect("opens");
+        std::fs::rename(&root, dir.path().join("moved")).expect("moved");
+        assert!(disk.open("log/a", true).is_err() && !root.exists());
+
+        RealDisk::open(&root).expect("opens").open("a", true).expect("a file");
+        assert!(disk.open("b", true).is_err() && disk.rename("a", "b").is_err() && disk.remove("a").is_err());
+        assert_eq!(disk.list("").expect("readable"), [LOCK_FILE, "a"]);
     }
 
     #[test]

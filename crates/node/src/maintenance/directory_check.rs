@@ -2,17 +2,18 @@
 //!
 //! The node's open files would go on working, so it would acknowledge writes that no later start can find. Each
 //! look asks whether the names still lead to these files, and whether the log still has the entry that was its last
-//! at the look before: `cp` over a directory keeps the files, and changes only their contents.
+//! at the look before: `cp` over a directory keeps the files, and changes only their contents. If the copy lacks the
+//! newest segment, the table notices it instead, at its next commit.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use bellwether_base::advice::{DIRECTORY_DISPLACED, MOVE_ASIDE};
-use bellwether_base::env::Workers;
+use bellwether_base::advice::MOVE_ASIDE;
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::env::{Workers, disk};
 use bellwether_wal::{Landmark, Log};
 
 /// The time between two looks. For so long, the node may still acknowledge writes that its directory will not have.
@@ -42,11 +43,7 @@ impl DirectoryCheck {
             return None;
         }
         let earlier = std::mem::replace(&mut *self.landmark.lock(), self.log.landmark());
-        let displaced = self.disk.displaced().map(|name| {
-            format!(
-                "DATA_DIR/{name} was deleted, moved or replaced while this node ran. {DIRECTORY_DISPLACED}"
-            )
-        });
+        let displaced = self.disk.displaced().map(|name| disk::displaced(&name));
         let overwritten = || earlier?.check().err().map(|error| format!("{error}. {MOVE_ASIDE}"));
 
         if let Some(why) = displaced.or_else(overwritten) {

@@ -9,6 +9,8 @@
 //!
 //! All checks come before the run is written down, so a refusal changes nothing here.
 
+use std::time::Duration;
+
 use tonic::Status;
 
 use crate::writes::formats::Version;
@@ -21,13 +23,26 @@ use super::hello::log_id;
 use super::register::Registration;
 use super::runs::{LastRun, Verdict};
 
+/// An older version does not ask before it registers. If another member refuses it, it ends within this time, and
+/// that cancels its call to this node before the run is written down.
+const OLDER_VERSION_ENDS: Duration = Duration::from_millis(700);
+
 impl Registration {
     /// Refuses a message of a run that is a copy, and writes any other run down.
     pub async fn admit_run(&self, from: MemberId, last: LastRun) -> Result<(), Status> {
         let written = match self.judge_run(from, &last).await? {
             Verdict::Known => return Ok(()),
-            Verdict::Newer => self.learn([(from, last.clone())]),
-            Verdict::Copy { .. } => self.runs.adopt(from, self.located(from, last.clone())),
+            Verdict::Newer => {
+                if last.run.starts > 1 && last.ancestors.is_empty() && last.first_term == 0 {
+                    tokio::time::sleep(OLDER_VERSION_ENDS).await;
+                }
+                self.learn([(from, last.clone())])
+            }
+            Verdict::Copy { .. } => {
+                tracing::warn!(member = %from, "the cluster has gone on with a copy of a member's data directory");
+                self.copy_let_in.notify_one();
+                self.runs.adopt(from, self.located(from, last.clone()))
+            }
         };
         written.map_err(|error| Status::internal(error.to_string()))?;
 
@@ -73,13 +88,18 @@ impl Registration {
         refusal(RefusalKind::CopiedDirectory, why)
     }
 
-    /// Answers a member that asks whether it could register.
+    /// Answers a member that asks whether it could register, or that takes its registration back.
     pub async fn judge_start(
         &self,
         from: MemberId,
         last: &LastRun,
         request: &pb::RegisterRequest,
     ) -> Result<(), Status> {
+        if request.withdraws {
+            self.runs.withdraw(from, last.run).map_err(|error| Status::internal(error.to_string()))?;
+            self.consensus.addresses().set_client_urls(self.runs.client_urls());
+            return Ok(());
+        }
         self.judge_run(from, last).await?;
         self.judge_log(from, request)
     }
@@ -132,8 +152,8 @@ impl Registration {
     }
 
     /// Whether a run that looks like an older copy has already had its part in a later term. Then it is too late to
-    /// refuse it: that would only take the majority away. What this node has and the others lack shows in the log,
-    /// and raises the alarm.
+    /// refuse it: that would only take the majority away. What this node has and the others lack shows in the log
+    /// or in a comparison of the states, and raises the alarm.
     ///
     /// The run that this node knows began in `first_term`, so a copy from before that run has nothing of a later term
     /// unless the cluster has let it in. For a run of an older version, this node's own log must serve instead.

@@ -24,8 +24,9 @@ use std::io;
 use crate::data_dir;
 use bellwether_base::advice::{JOIN_AGAIN, MOVE_ASIDE, PUT_IDENTITY_BACK, RESTORE_AGAIN, SALVAGE};
 use bellwether_base::env::{Disk, Workers};
+use bellwether_base::proto::data::Peers;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
-use bellwether_raft::types::decode_membership_bytes;
+use bellwether_raft::types::{RaftMembership, decode_membership_bytes};
 use bellwether_store::repair::{DAMAGED_FILE, has_damaged_file};
 use bellwether_store::{DamagedTable, FoundTable, Users};
 use bellwether_wal::FoundLog;
@@ -76,7 +77,7 @@ pub enum State {
         table: LogIndex,
         reached: LogIndex,
     },
-    /// The table is damaged, and everything else is sound.
+    /// The table is damaged, outdated or of another cluster, and everything else is sound.
     TableDamaged(String),
     /// A file has wrong contents.
     Damaged(io::Error),
@@ -144,18 +145,45 @@ impl Directory {
             }
         };
         self.log = log?;
-        data_dir::load_peers(disk)?;
+        let peers = data_dir::load_peers(disk)?.unwrap_or_default();
         data_dir::load_addresses(disk)?;
-
-        // Without its log, a node has forgotten its votes, which no other member can give back.
-        if let Some(why) = damage.filter(|_| !self.log.is_blank()) {
-            return Ok(State::TableDamaged(why));
+        if !is_member {
+            return Ok(if self.has_data() { State::IdentityOutdated } else { State::WithoutCluster });
         }
-        Ok(match self.identity.begun() {
-            Some(_) => self.compare_parts(),
-            None if self.has_data() => State::IdentityOutdated,
-            None => State::WithoutCluster,
-        })
+
+        let foreign = || "DATA_DIR/state.redb belongs to another cluster".to_owned();
+        let state = match damage.or_else(|| self.has_foreign_table(&peers).then(foreign)) {
+            Some(why) => State::TableDamaged(why),
+            None => self.compare_parts(),
+        };
+        Ok(self.judge_repair(state))
+    }
+
+    /// Whether the table names members, but none of whom this directory has ever heard. A new member's table may be
+    /// from before its own time.
+    fn has_foreign_table(&self, peers: &Peers) -> bool {
+        let founders = self.identity.founders().map(|set| set.members()).unwrap_or_default();
+        let is_known = |member: &u64| {
+            self.identity.begun().is_some_and(|(_, me)| me.0 == *member)
+                || founders.iter().any(|(founder, _)| founder.0 == *member)
+                || peers.runs.iter().any(|run| run.member == *member)
+        };
+        self.membership().is_some_and(|membership| !membership.nodes().any(|(member, _)| is_known(member)))
+    }
+
+    /// Another member can replace the table, whatever is wrong with it. But it cannot give back the votes and
+    /// the entries that this node's log has lost.
+    fn judge_repair(&self, state: State) -> State {
+        let (log, reached) = (index(self.log.last_id()), self.identity.table_index.unwrap_or_default());
+        match state {
+            State::TableDamaged(_) if self.log.is_blank() => State::LogMissing,
+            State::TableDamaged(_) if log < reached => State::LogOutdated { log, table: reached },
+            // One flipped bit in its header takes a table back to its previous commit.
+            State::TableOutdated { table, reached: needed } if log >= reached && !self.votes_alone() => {
+                State::TableDamaged(outdated(table, needed))
+            }
+            state => state,
+        }
     }
 
     /// Whether the log or the table has more than the founding entry. A restored table is at that entry, too, but
@@ -192,11 +220,14 @@ impl Directory {
 
     /// Whether this node is known to be the only voter of its cluster.
     fn votes_alone(&self) -> bool {
-        let membership =
-            self.table.as_ref().map(|table| &table.applied.membership).filter(|it| it.at.is_some());
-        let membership = membership.and_then(|membership| decode_membership_bytes(&membership.bytes).ok());
         let me = self.identity.begun().map(|(_, member)| member.0);
-        membership.is_some_and(|membership| membership.voter_ids().eq(me))
+        self.membership().is_some_and(|membership| membership.voter_ids().eq(me))
+    }
+
+    /// The members according to the table.
+    fn membership(&self) -> Option<RaftMembership> {
+        let membership = Some(&self.table.as_ref()?.applied.membership).filter(|it| it.at.is_some())?;
+        decode_membership_bytes(&membership.bytes).ok()
     }
 
     /// Why no node may start on this directory, and what to do. `None` if a node may start.
@@ -235,9 +266,7 @@ impl Directory {
             State::TableMissing => {
                 "this data directory belongs to a cluster, but DATA_DIR/state.redb, which has its keys, is missing".to_owned()
             }
-            State::TableOutdated { table, reached } => format!(
-                "DATA_DIR/state.redb is an older copy: it ends at entry {table}, but had reached entry {reached}"
-            ),
+            State::TableOutdated { table, reached } => outdated(*table, *reached),
             State::Damaged(error) => error.to_string(),
         };
         let advice = if self.votes_alone() { SALVAGE } else { MOVE_ASIDE };
@@ -302,6 +331,10 @@ impl Filling {
         self.identity.save(disk)?;
         unmark(disk)
     }
+}
+
+fn outdated(table: LogIndex, reached: LogIndex) -> String {
+    format!("DATA_DIR/state.redb is an older copy: it ends at entry {table}, but had reached entry {reached}")
 }
 
 /// The message for a node that is no longer a member.

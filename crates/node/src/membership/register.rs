@@ -37,7 +37,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
@@ -45,13 +45,13 @@ use crate::health::Health;
 use crate::writes::formats::{Version, Versions};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::peer as pb;
-use bellwether_base::types::MemberId;
+use bellwether_base::types::{LogId, MemberId};
 use bellwether_raft::Consensus;
 use bellwether_raft::network::connection::Client;
 use bellwether_raft::network::{RefusalKind, refusal, refusal_kind};
 use bellwether_raft::view::MemberView;
 use bellwether_store::Store;
-use bellwether_wal::Log;
+use bellwether_wal::{Log, Vote};
 
 use super::addresses::{Locator, SenderPlace};
 use super::bootstrap::decide::NoAnswer;
@@ -95,6 +95,8 @@ pub struct Progress {
     members: Mutex<BTreeMap<MemberId, Arc<Registered>>>,
     /// This member came to be in this run: no earlier one can have promised anything.
     is_first_run: bool,
+    /// The vote and the last entry with which this run began.
+    began_with: (Option<Vote>, Option<LogId>),
     /// No member that could be asked would refuse this run.
     checked: watch::Sender<bool>,
     /// Every member was asked once to write the run down.
@@ -104,8 +106,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(is_first_run: bool) -> Self {
-        Self { is_first_run, ..Self::default() }
+    pub fn new(is_first_run: bool, log: &Log) -> Self {
+        Self { is_first_run, began_with: (log.vote(), log.last_id()), ..Self::default() }
     }
 
     /// `None` for a sender that is no member as far as this node knows: there may be any number
@@ -137,6 +139,8 @@ pub struct Registration {
     pub versions: Arc<Versions>,
     pub health: Arc<Health>,
     pub progress: Progress,
+    /// Wakes when this node learns that the others have accepted a copy of a member's directory.
+    pub copy_let_in: Arc<Notify>,
 }
 
 impl Registration {
@@ -266,6 +270,27 @@ impl Registration {
         }
         if matches!(kind, RefusalKind::CopiedDirectory | RefusalKind::TooOld) {
             self.health.fail(why.to_owned());
+        }
+    }
+
+    /// Takes back the registrations of a refused run, after its engine has stopped. The member that refused it was
+    /// silent in the first round, so others may have written it down, and would refuse the original.
+    ///
+    /// A run that has voted or taken entries stays on record, because the original knows nothing of these promises.
+    pub async fn withdraw_if_refused(&self) {
+        let has_registered = *self.progress.checked.borrow();
+        let has_promised = (self.log.vote(), self.log.last_id()) != self.progress.began_with;
+        if self.local.identity.lock().refusal.is_none() || !has_registered || has_promised {
+            return;
+        }
+
+        let members = self.consensus.view().members;
+        let withdraw = |mut client: Client, request| async move {
+            client.check_start(pb::RegisterRequest { withdraws: true, ..request }).await
+        };
+        tokio::select! { biased;
+            _ = join_all(self.others(&members).map(|member| self.call_once(member.id, false, &withdraw))) => {}
+            () = self.patience() => {}
         }
     }
 
@@ -414,6 +439,7 @@ impl Registration {
             has_answered,
             term: self.log.vote().map_or(0, |vote| vote.term),
             version: Some(self.versions.own.to_message()),
+            withdraws: false,
         }
     }
 

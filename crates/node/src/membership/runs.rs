@@ -100,6 +100,10 @@ impl LastRun {
 pub struct Runs {
     disk: Arc<dyn Disk>,
     known: Mutex<BTreeMap<MemberId, LastRun>>,
+    /// For each member, the run that this process last wrote down, and what was known before it.
+    replaced: Mutex<BTreeMap<MemberId, (Run, Option<LastRun>)>>,
+    /// Each member's last run that was withdrawn. A late message, or another member, may still name it.
+    withdrawn: Mutex<BTreeMap<MemberId, Run>>,
     /// When a copy was last told of in the log.
     alarmed: Mutex<Option<Instant>>,
 }
@@ -125,7 +129,8 @@ impl Runs {
             )
         };
         let known = stored.runs.into_iter().map(last).collect();
-        Ok(Self { disk, known: Mutex::new(known), alarmed: Mutex::default() })
+        let (replaced, withdrawn, alarmed) = Default::default();
+        Ok(Self { disk, known: Mutex::new(known), replaced, withdrawn, alarmed })
     }
 
     pub fn classify(&self, member: MemberId, last: &LastRun) -> Verdict {
@@ -161,9 +166,29 @@ impl Runs {
     pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
         self.change(|known| {
             for (member, last) in runs {
-                if known.get(&member).is_none_or(|old| last.is_news_after(old)) {
-                    known.insert(member, last);
+                let is_withdrawn = self.withdrawn.lock().get(&member) == Some(&last.run);
+                if is_withdrawn || known.get(&member).is_some_and(|old| !last.is_news_after(old)) {
+                    continue;
                 }
+
+                let run = last.run;
+                let before = known.insert(member, last);
+                if before.as_ref().is_none_or(|before| before.run != run) {
+                    self.replaced.lock().insert(member, (run, before));
+                }
+            }
+        })
+    }
+
+    /// Goes back to what was known before this run; on disk when it returns.
+    pub fn withdraw(&self, member: MemberId, run: Run) -> io::Result<()> {
+        self.change(|known| {
+            self.withdrawn.lock().insert(member, run);
+            let replaced = self.replaced.lock().get(&member).filter(|(by, _)| *by == run).cloned();
+            match replaced.filter(|_| known.get(&member).is_some_and(|last| last.run == run)) {
+                Some((_, Some(before))) => drop(known.insert(member, before)),
+                Some((_, None)) => drop(known.remove(&member)),
+                None => {}
             }
         })
     }
@@ -245,6 +270,23 @@ mod tests {
         assert_eq!(load(&disk).classify(PEER, &run(3, 30)), Verdict::Known, "the evidence stays");
         runs.adopt(PEER, copy.clone()).expect("the cluster has gone on with it");
         assert_eq!(load(&disk).classify(PEER, &copy), Verdict::Known);
+    }
+
+    #[test]
+    fn a_withdrawn_run_leaves_no_trace_and_takes_no_other_one_with_it() {
+        let disk = FakeDisk::new();
+        let (runs, copy) = (load(&disk), run(4, 40));
+        accept(&runs, run(3, 30)).expect("accepted");
+        let before = disk.contents("peers");
+        accept(&runs, copy.clone()).expect("this member does not know better");
+
+        runs.withdraw(PEER, copy.run).expect("withdrawn");
+        accept(&runs, copy.clone()).expect("another member still names it");
+        assert_eq!(disk.contents("peers"), before);
+
+        accept(&runs, run(4, 41)).expect("the original");
+        runs.withdraw(PEER, copy.run).expect("a late repetition");
+        assert_eq!(load(&disk).classify(PEER, &run(4, 41)), Verdict::Known);
     }
 
     #[test]
