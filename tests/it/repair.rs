@@ -152,8 +152,9 @@ async fn repairs_leave_no_file_open() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_meets_damage_does_not_contain_it() {
     let cluster = cluster_with_balance(3, &[NO_SCRUB]).await;
-    // After a clean stop, the node has no row in memory, so the backup reads the balance from the disk.
+    // A stop after new writes leaves a checkpoint. Then the start reads no rows, and the backup reads them from the disk.
     let damaged = 1;
+    put_fillers(&cluster).await;
     cluster.stop(damaged).await;
     cluster.start(damaged).await;
     cluster.send_until(damaged, Request::get("/readyz"), 200).await;
