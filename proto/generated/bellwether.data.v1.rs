@@ -35,6 +35,9 @@ pub struct Identity {
     /// The reason why a member has refused this directory as a copy. Empty: none has. Older versions drop this field.
     #[prost(string, tag = "12")]
     pub refusal: ::prost::alloc::string::String,
+    /// The term up to which the last repair has brought the table. The node may never have taken part in it.
+    #[prost(uint64, tag = "13")]
+    pub repaired_term: u64,
 }
 /// The reason why this node must not serve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -629,6 +629,9 @@ pub struct HelloReply {
     /// The data of an etcd that this node takes over, or has taken over.
     #[prost(message, optional, tag = "13")]
     pub etcd: ::core::option::Option<super::super::log::v1::EtcdData>,
+    /// Entries up to this term may have come with a repair of the table, which any member sends without asking.
+    #[prost(uint64, tag = "14")]
+    pub repaired_term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acquaintance {

@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::put_back::keep_copy;
 use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
 
-/// Lets `mishap` befall the directory of a single node, which must then stop. `mishap` also gets an older copy.
+/// Applies `mishap` to the directory of a single node, which must then stop. `mishap` also gets an older copy.
 async fn stops_after(mishap: impl FnOnce(&Path, &Path)) -> Cluster {
     let cluster = Cluster::started(1, &[]).await;
     cluster.put(0, "/key/a", "1").await.expect(200);

@@ -92,6 +92,29 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     comes_back_empty(&cluster, restored).await;
 }
 
+/// The repair gives the copy entries of a later term, as if the cluster had already accepted it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_does_not_pass_by_having_its_table_repaired() {
+    let cluster = Cluster::started(3, &[]).await;
+    let [first, restored, _] = roles(&cluster).await;
+    cluster.stop(restored).await;
+    let copy = keep_copy(&cluster, restored);
+    cluster.start(restored).await;
+    cluster.wait_equal_hashes().await;
+    cluster.stop(first).await;
+    cluster.wait_leader_other_than(first).await;
+    cluster.start(first).await;
+    write(&cluster, cluster.wait_leader().await).await;
+    (0..3).for_each(|i| cluster.kill9(i));
+
+    put_back(&cluster, restored, &copy);
+    std::fs::write(cluster.data_dir(restored).join("state.redb"), "").expect("written");
+    cluster.start(first).await;
+    cluster.spawn(restored);
+    assert_eq!(cluster.wait_exit(restored).await, Some(1));
+    assert!(cluster.told(restored, "Repaired") && cluster.told(restored, "put back to an older one"));
+}
+
 /// The copy has more starts than the original when it first meets a member.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_has_restarted_alone_is_refused_and_leaves_no_trace() {

@@ -132,6 +132,36 @@ async fn an_older_table_and_one_of_another_cluster_are_replaced_too() {
     cluster.wait_equal_hashes().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_from_before_the_others_joined_is_repaired_and_is_not_foreign() {
+    let cluster = Cluster::new(3, &[]);
+    let table = |i| cluster.data_dir(i).join("state.redb");
+    cluster.start_alone(0).await;
+    put_balance(&cluster).await;
+    cluster.stop(0).await;
+    let of_founder_alone = fs::read(table(0)).expect("a table");
+    cluster.start_alone(0).await;
+    for i in [1, 2] {
+        cluster.start_with(i, &cluster.env_to_join(i, 0)).await;
+        cluster.send_until(i, Request::get("/readyz"), 200).await;
+    }
+    cluster.wait_equal_hashes().await;
+
+    cluster.stop(0).await;
+    fs::write(table(0), &of_founder_alone).expect("written");
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+    cluster.wait_told(0, REPAIRED).await;
+    expect_balance(&cluster, 0).await;
+
+    // A member that stops while it is filled has such a table, and may never have met the founder.
+    cluster.stop(2).await;
+    fs::write(table(2), &of_founder_alone).expect("written");
+    fs::remove_file(cluster.data_dir(2).join("peers")).expect("removed");
+    let dir = cluster.data_dir(2).display().to_string();
+    let said = told(&bellwether(&["serve", "--check", "--node-id", cluster.name(2), "--data-dir", &dir]));
+    assert!(said.contains("is an older copy"), "{said}");
+}
+
 /// The node starts again within its process, so whatever a run leaves behind would add up.
 #[tokio::test(flavor = "multi_thread")]
 async fn repairs_leave_no_file_open() {

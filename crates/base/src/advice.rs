@@ -20,7 +20,7 @@ advice! {
         aside and start it again: it rejoins and receives the data from the other nodes. Otherwise keep DATA_DIR as \
         it is, because `bellwether recover` needs it";
 
-    /// The same, if no other node can have the data.
+    /// For such a directory if no other node can have the data.
     SALVAGE = "This node is the only voter of its cluster, so keep DATA_DIR as it is. Put the right files back, or \
         make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
 

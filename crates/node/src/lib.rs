@@ -17,7 +17,7 @@
 //! - `event_log`: the lines that tell people what the node does.
 //!
 //! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and returns only
-//! when the node must end. One that finds its table damaged starts again in the same process, and
+//! when the node must end. A node that finds its table damaged starts again in the same process, and
 //! [`Node::open_or_repair`] gets a new table. Before a stop, [`Node::drain`] hands over the leadership. `lifecycle` builds the services
 //! and gives each only what it uses. A node depends only on its configuration and its `World`, and has no
 //! process-wide state.

@@ -309,7 +309,7 @@ async fn run_once(
     Ok(end)
 }
 
-/// `wanted` is the end for a node that could start again. One that was told to stop does not.
+/// `wanted` is the end for a node that could start again. A node that was told to stop does not.
 fn ended(exit: Exit, wanted: End) -> anyhow::Result<End> {
     match exit {
         Exit::StartAfresh => Ok(wanted),

@@ -76,7 +76,7 @@ impl Files {
         !places.is_empty()
     }
 
-    /// Makes the next read of one file fail. Returns false if there is none.
+    /// Makes the next read of one file fail. Returns false if the files are missing.
     pub fn fail_read(self, disk: &FakeDisk, rng: &mut SmallRng) -> bool {
         self.pick(disk, rng).is_some_and(|(path, _)| disk.fail_next_read(&path).is_ok())
     }

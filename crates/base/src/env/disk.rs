@@ -66,7 +66,7 @@ pub(super) fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> io:
     move |error| io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
 }
 
-/// What has happened if this name no longer leads to the node's file, and what to do.
+/// The message for a name that no longer leads to the node's file.
 pub fn displaced(name: &str) -> String {
     format!(
         "DATA_DIR/{name} was deleted, moved or replaced while this node ran. {}",
@@ -107,7 +107,7 @@ pub(super) fn files_in(dir: &Path) -> io::Result<Vec<String>> {
 /// The mode of the files of a new node. They contain all values and the password hashes.
 const PRIVATE_FILE: u32 = 0o600;
 
-/// Creates a directory unless it exists. Those who may read files with `file_mode` may also enter it. Missing
+/// Creates a directory unless it exists. Users who may read files with `file_mode` may also enter it. Missing
 /// directories above it get the usual mode, because they may be meant for more than this one.
 fn create_directory(dir: &Path, file_mode: u32) -> io::Result<()> {
     if let Some(parent) = dir.parent().filter(|parent| !parent.exists()) {
@@ -125,6 +125,8 @@ pub struct RealDisk {
     file_mode: u32,
     /// Holds the lock, which the kernel releases when the process ends, however it ends.
     lock: std::fs::File,
+    /// The directory itself. While it is open, no other one gets its id.
+    opened_root: std::fs::File,
 }
 
 impl RealDisk {
@@ -138,18 +140,26 @@ impl RealDisk {
         lock.try_lock().map_err(|error| not_locked(root, error))?;
 
         let file_mode = lock.metadata().map_err(cannot("read", &path))?.mode() & 0o666 | PRIVATE_FILE;
-        Ok(Self { root: root.to_owned(), file_mode, lock })
+        let opened_root = std::fs::File::open(root).map_err(cannot("open", root))?;
+        Ok(Self { root: root.to_owned(), file_mode, lock, opened_root })
     }
 
     /// Fails if the root no longer leads to the directory whose lock this process holds. No name may change then:
     /// the directory that is there now may belong to another process.
     fn check_locked(&self) -> io::Result<()> {
-        let held = self.lock.metadata()?;
-        let is_held = match self.root.join(LOCK_FILE).metadata() {
-            Ok(found) => (found.dev(), found.ino()) == (held.dev(), held.ino()),
-            Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
+        let is_gone = self.root.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        let leads_elsewhere = |path: &Path, open: &std::fs::File| {
+            let both = path.metadata().ok().zip(open.metadata().ok());
+            both.is_some_and(|(found, open)| (found.dev(), found.ino()) != (open.dev(), open.ino()))
         };
-        if is_held { Ok(()) } else { Err(io::Error::other(displaced(LOCK_FILE))) }
+        // People delete lock files, and that alone takes no data away.
+        match is_gone
+            || leads_elsewhere(&self.root, &self.opened_root)
+            || leads_elsewhere(&self.root.join(LOCK_FILE), &self.lock)
+        {
+            true => Err(io::Error::other(displaced(LOCK_FILE))),
+            false => Ok(()),
+        }
     }
 }
 
@@ -308,6 +318,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let root = dir.path().join("data");
         let disk = RealDisk::open(&root).expect("opens");
+        std::fs::remove_file(root.join(LOCK_FILE)).expect("removed");
+        disk.open("a", true).expect("it is still the same directory");
         std::fs::rename(&root, dir.path().join("moved")).expect("moved");
         assert!(disk.open("log/a", true).is_err() && !root.exists());
 

@@ -71,7 +71,7 @@ impl Jwt {
 
     /// Makes a token. Returns `None` if this node has no private key.
     pub fn sign(&self, username: String, revision: u64, now_ms: u64) -> Option<String> {
-        let exp = now_ms / 1000 + self.ttl.as_secs();
+        let exp = (now_ms / 1000).saturating_add(self.ttl.as_secs());
         // Signing cannot fail: a key that cannot sign was refused when it was read.
         self.keys.now().sign(&Claims { username, revision, exp, nbf: 0 })?.ok()
     }

@@ -31,7 +31,7 @@ impl DirectoryCheck {
         Self { disk, landmark: Mutex::new(log.landmark()), log, loss: OnceLock::new() }
     }
 
-    /// What has happened to the directory and what to do, if a look has found it lost.
+    /// The cause and the advice, if a look has found the directory lost.
     pub fn loss(&self) -> Option<&String> {
         self.loss.get()
     }

@@ -143,7 +143,7 @@ impl Registration {
         self.admit_run(from, last).await?;
         self.versions.note(from, Version::from_message(request.version.clone()));
 
-        // What this node knows is too old otherwise, see `has_cluster_gone_on_with`.
+        // This node's knowledge is too old otherwise, see `has_cluster_gone_on_with`.
         let is_news = !self.has_missed(request.committed.map(log_id));
         let runs = self.runs.all().into_iter().filter(|_| is_news);
         let runs = runs.map(|(member, last)| last.into_message(member)).collect();
@@ -152,8 +152,8 @@ impl Registration {
     }
 
     /// Whether a run that looks like an older copy has already had its part in a later term. Then it is too late to
-    /// refuse it: that would only take the majority away. What this node has and the others lack shows in the log
-    /// or in a comparison of the states, and raises the alarm.
+    /// refuse it: that would only take the majority away. Entries that only this node has show in the log
+    /// or in a comparison of the states, and raise the alarm.
     ///
     /// The run that this node knows began in `first_term`, so a copy from before that run has nothing of a later term
     /// unless the cluster has let it in. For a run of an older version, this node's own log must serve instead.
@@ -161,9 +161,11 @@ impl Registration {
         let Some(url) = self.locator.url_of(member) else { return false };
         self.local.ask(&url).await.is_some_and(|hello| {
             let lives_there = hello.member == Some(member) && hello.run == run;
+            // A copy gets a repair before anybody has judged it, so that proves nothing.
+            let committed = hello.committed.filter(|committed| committed.term > hello.repaired_term);
             let is_later = match first_term {
-                0 => self.has_missed(hello.committed),
-                _ => hello.committed.is_some_and(|committed| committed.term > first_term),
+                0 => self.has_missed(committed),
+                _ => committed.is_some_and(|committed| committed.term > first_term),
             };
             lives_there && is_later
         })

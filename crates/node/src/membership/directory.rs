@@ -31,6 +31,7 @@ use bellwether_store::repair::{DAMAGED_FILE, has_damaged_file};
 use bellwether_store::{DamagedTable, FoundTable, Users};
 use bellwether_wal::FoundLog;
 
+use super::bootstrap::founding::member_id;
 use super::identity::{Identity, Membership};
 use super::invalid;
 
@@ -156,30 +157,33 @@ impl Directory {
             Some(why) => State::TableDamaged(why),
             None => self.compare_parts(),
         };
-        Ok(self.judge_repair(state))
+        Ok(self.judge_repair(state, &peers))
     }
 
-    /// Whether the table names members, but none of whom this directory has ever heard. A new member's table may be
-    /// from before its own time.
+    /// Whether the table names members, but none of this cluster. A new member's table may be from before its own
+    /// time. An id is derived from the cluster's, unless it was taken over from etcd.
     fn has_foreign_table(&self, peers: &Peers) -> bool {
-        let founders = self.identity.founders().map(|set| set.members()).unwrap_or_default();
-        let is_known = |member: &u64| {
-            self.identity.begun().is_some_and(|(_, me)| me.0 == *member)
-                || founders.iter().any(|(founder, _)| founder.0 == *member)
-                || peers.runs.iter().any(|run| run.member == *member)
+        let Some(((cluster, me), membership)) = self.identity.begun().zip(self.membership()) else {
+            return false;
         };
-        self.membership().is_some_and(|membership| !membership.nodes().any(|(member, _)| is_known(member)))
+        !membership.nodes().any(|(id, member)| {
+            *id == me.0
+                || *id == member_id(cluster, &member.name, member.incarnation).0
+                || peers.runs.iter().any(|run| run.member == *id)
+        })
     }
 
     /// Another member can replace the table, whatever is wrong with it. But it cannot give back the votes and
     /// the entries that this node's log has lost.
-    fn judge_repair(&self, state: State) -> State {
+    fn judge_repair(&self, state: State, peers: &Peers) -> State {
         let (log, reached) = (index(self.log.last_id()), self.identity.table_index.unwrap_or_default());
+        // An outdated table may be from before the others joined.
+        let has_others = !peers.runs.is_empty() || !self.votes_alone();
         match state {
             State::TableDamaged(_) if self.log.is_blank() => State::LogMissing,
             State::TableDamaged(_) if log < reached => State::LogOutdated { log, table: reached },
             // One flipped bit in its header takes a table back to its previous commit.
-            State::TableOutdated { table, reached: needed } if log >= reached && !self.votes_alone() => {
+            State::TableOutdated { table, reached: needed } if log >= reached && has_others => {
                 State::TableDamaged(outdated(table, needed))
             }
             state => state,

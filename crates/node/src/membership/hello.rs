@@ -13,7 +13,7 @@ use bellwether_base::env::{Disk, Net, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
-use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
+use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName, Term};
 use bellwether_raft::Consensus;
 use bellwether_raft::network::connection::{Client, dial, root_cause};
 use bellwether_raft::network::refusal_kind;
@@ -34,6 +34,8 @@ pub struct Hello {
     pub member: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub committed: Option<LogId>,
+    /// Entries up to this term may have come with a repair, and not from a leader.
+    pub repaired_term: Term,
     /// Where the cluster's members are, when one has begun there.
     pub urls: Vec<(MemberId, String)>,
     /// Whether nothing can undo the last change of who they are.
@@ -87,6 +89,7 @@ fn decode(reply: pb::HelloReply) -> io::Result<Hello> {
         member: some_member(reply.member),
         leader: some_member(reply.leader),
         committed: reply.committed.map(log_id),
+        repaired_term: reply.repaired_term,
         urls,
         membership_is_committed: reply.membership_is_committed,
         etcd: reply.etcd,
@@ -218,6 +221,7 @@ impl LocalNode {
             founders,
             membership_is_committed: consensus.is_some_and(|consensus| consensus.view().membership_committed),
             committed: consensus.and_then(Consensus::committed).map(log_id_message),
+            repaired_term: identity.repaired_term,
             leader: consensus
                 .and_then(|consensus| consensus.reported_role().0.leader)
                 .map_or(0, |leader| leader.0),

@@ -11,7 +11,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::proto::data as pb;
 use bellwether_base::proto::log::EtcdData;
 use bellwether_base::proto::peer::Run;
-use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName};
+use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName, Term};
 use bellwether_raft::types::encode_member;
 
 use super::bootstrap::founding::{Founder, FoundingSet, member_id};
@@ -35,6 +35,8 @@ pub struct Identity {
     nonces: Vec<u64>,
     /// Why a member has refused this directory as a copy. No node starts on it any more.
     pub refusal: Option<String>,
+    /// The term up to which the last repair has brought the table. The node may never have taken part in it.
+    pub repaired_term: Term,
     pub membership: Membership,
     /// Founding sets given up for good.
     pub refused: BTreeSet<ClusterId>,
@@ -82,6 +84,7 @@ impl Identity {
             run: Run { starts: 0, nonce: rand::Rng::next_u64(&mut rng()) },
             nonces: Vec::new(),
             refusal: None,
+            repaired_term: 0,
             incarnation: new_incarnation(name),
             membership: Membership::None,
             refused: BTreeSet::new(),
@@ -136,6 +139,7 @@ impl Identity {
             incarnation,
             run: Run { starts: stored.starts, nonce },
             nonces: stored.nonces,
+            repaired_term: stored.repaired_term,
             refusal: Some(stored.refusal).filter(|why| !why.is_empty()),
             membership: stored.cluster.map_or(Ok(Membership::None), decode_membership)?,
             refused: stored.refused_clusters.into_iter().map(ClusterId).collect(),
@@ -154,6 +158,7 @@ impl Identity {
             starts: self.run.starts,
             nonces: self.nonces.clone(),
             refusal: self.refusal.clone().unwrap_or_default(),
+            repaired_term: self.repaired_term,
             cluster: encode_membership(&self.membership, self),
             refused_clusters: self.refused.iter().map(|cluster| cluster.0).collect(),
             alarm: self.alarm.as_ref().map(Alarm::encode),

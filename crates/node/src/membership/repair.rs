@@ -162,8 +162,10 @@ impl Repair {
     async fn install(&self, snapshot: ReceivedSnapshot, last: LogId) -> io::Result<()> {
         // The new table may be older than the damaged one. Then the directory must neither take it for an older copy,
         // nor serve local reads from it before the node has caught up.
-        self.local
-            .change_identity(|it| it.table_index = it.table_index.map(|index| index.min(last.index)))?;
+        self.local.change_identity(|identity| {
+            identity.table_index = identity.table_index.map(|index| index.min(last.index));
+            identity.repaired_term = identity.repaired_term.max(last.term);
+        })?;
         clean_shutdown::take(&*self.local.disk)?;
 
         let disk = self.local.disk.clone();
