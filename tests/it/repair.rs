@@ -186,7 +186,8 @@ async fn a_backup_that_meets_damage_does_not_contain_it() {
     let damaged = 1;
     put_fillers(&cluster).await;
     cluster.stop(damaged).await;
-    cluster.start(damaged).await;
+    // `start` would ask for `/status`, which lists keys and so puts their rows into the cache.
+    cluster.spawn(damaged);
     cluster.send_until(damaged, Request::get("/readyz"), 200).await;
     flip_balance(&cluster, damaged).await;
 
