@@ -327,11 +327,13 @@ fn harm_one_directory(plan: &mut Plan, rng: &mut SmallRng) {
     let mut add =
         |share: f64, fault| plan.faults.push((founded + (plan.ends - founded).mul_f64(share), fault));
 
-    // A clean stop makes a later run than the copy's, and leaves a checkpoint and cold caches.
-    add(0.0, Fault::Copy(node));
-    add(0.01, Fault::Stop(Whom::Node(node)));
-    add(0.05, Fault::Restart);
-    add(rng.random_range(0.2..0.6), Fault::Clone(node, When::AllKnowBetter));
+    // A clean stop makes a later run than the copy's, and leaves a checkpoint and cold caches. Both a founding and a
+    // stop take seconds on a slow network, and the others must be reachable to hear of that run.
+    add(0.1, Fault::Copy(node));
+    add(0.11, Fault::Stop(Whom::Node(node)));
+    add(0.25, Fault::Restart);
+    add(0.25, Fault::Heal);
+    add(rng.random_range(0.4..0.7), Fault::Clone(node, When::AllKnowBetter));
     for _ in 0..4 {
         let files = [Files::Table, Files::Values, Files::Index][rng.random_range(0..3)];
         let fault = if rng.random_bool(0.7) { Fault::Rot } else { Fault::FailRead };
@@ -339,13 +341,13 @@ fn harm_one_directory(plan: &mut Plan, rng: &mut SmallRng) {
     }
 
     let files = [Files::Log, Files::Small][rng.random_range(0..2)];
-    let worst = match rng.random_range(0..6) {
-        0..2 => Fault::RollBack(node, When::AllKnowBetter),
-        2..4 => Fault::Rot(node, files),
-        4 => Fault::FailRead(node, files),
+    let worst = match rng.random_range(0..8) {
+        0..4 => Fault::RollBack(node, When::AllKnowBetter),
+        4..6 => Fault::Rot(node, files),
+        6 => Fault::FailRead(node, files),
         _ => Fault::Delete(node),
     };
-    let at = rng.random_range(0.3..0.8);
+    let at = rng.random_range(0.5..0.8);
     add(at, worst);
     // Only a start reads all files.
     add(at + 0.1, Fault::Crash(Whom::Node(node)));

@@ -15,7 +15,7 @@ use clap::ValueEnum;
 /// The simulated time of a campaign's faults. It has about fifteen faults.
 const CAMPAIGN: Duration = Duration::from_secs(20);
 /// Enough seeds for every kind of fault, although distant nodes spend half of a campaign on their founding.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=32;
+const SEEDS: std::ops::RangeInclusive<u64> = 1..=64;
 /// The seeds among which one must reveal a planted bug.
 const DRILL_SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
 
