@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use turmoil::Sim;
 
 use crate::environment::Environment;
-use crate::harm::{Harm, When, knows_later_start};
+use crate::harm::{Harm, When, knows_later_start, member_of};
 use crate::lab::Lab;
 use crate::operator::add_member;
 use crate::plan::{Fault, Plan, PowerCut, Sleep, Whom, ms};
@@ -278,6 +278,12 @@ impl<'a> Cluster<'a> {
     fn note_harm(&self, node: usize, harm: Harm, kind: Option<&'static str>) {
         let Some(kind) = kind else { return };
         self.tally.add(kind);
+        // Only a member can ask for a table. Any other node cannot tell what its own had, and refuses it.
+        let harm = if member_of(&self.machines[node].disk.borrow()).is_some() {
+            harm
+        } else {
+            harm.max(Harm::Directory)
+        };
         self.machines[node].harm.update(|known| known.max(harm));
     }
 

@@ -2,7 +2,7 @@
 //! that are put back or started elsewhere.
 //!
 //! A node may end because of them, and its supervisor then starts it again. If it ends again and again, an operator
-//! moves the directory aside, as the node's message advises. A damaged table must never need that.
+//! moves the directory aside, as the node's message advises. A member's damaged table must never need that.
 
 use bellwether_base::env::Disk;
 use bellwether_base::env::fake_disk::FakeDisk;
@@ -133,11 +133,16 @@ fn read<M: Message + Default>(disk: &FakeDisk, path: &str) -> Option<M> {
     M::decode(disk.contents(path)?.get(HEADER_BYTES..)?).ok()
 }
 
+/// The member whose directory this is, once it has a cluster.
+pub fn member_of(disk: &FakeDisk) -> Option<u64> {
+    read::<Identity>(disk, "identity")?.cluster.filter(|cluster| cluster.begun).map(|cluster| cluster.member)
+}
+
 /// Whether the node on `disk` knows of a later start of the member from whose directory `copy` was made.
 pub fn knows_later_start(disk: &FakeDisk, copy: &FakeDisk) -> bool {
     let Some((identity, peers)) = read::<Identity>(copy, "identity").zip(read::<Peers>(disk, "peers")) else {
         return false;
     };
-    let member = identity.cluster.filter(|cluster| cluster.begun).map(|cluster| cluster.member);
+    let member = member_of(copy);
     peers.runs.iter().any(|run| Some(run.member) == member && run.starts > identity.starts)
 }
