@@ -103,7 +103,16 @@ class Cluster:
         return next(name for name in self.states() if name != self.leader())
 
     def wait_until_whole(self):
-        return eventually(self.leader)
+        """Waits until every node is in touch with one leader, and returns that leader."""
+
+        def is_whole():
+            # After a pause, a node names its old leader although it has lost touch, and may begin an election.
+            read = "/v1/keys?consistency=linearizable&limit=1&keys_only=true"
+            if any(self.ask("GET", read, node=node)[0] not in (200, 401) for node in range(1, NODES + 1)):
+                return None
+            return all(state["ready"] for state in self.states().values()) and self.leader()
+
+        return eventually(is_whole)
 
     def repair(self):
         """Ends all faults that a test has caused."""
