@@ -1,0 +1,242 @@
+"""Sends requests to each operation of /openapi.json, and reports every 500, missing response and exit of a node.
+
+Schemathesis generates valid and invalid requests from the schema. It rarely finds a time or a duration in a parameter
+that is only a string, so each parameter and body field also gets every value of `extremes`.
+"""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import extremes
+import hypothesis
+import requests
+import schemathesis
+
+SEED = int(os.environ.get("TEST_SEED", "1"))
+EXAMPLES = int(os.environ.get("EXAMPLES", "100"))
+DEADLINE_SECONDS = 30
+# A request that asks to wait is abandoned after this time, which is longer than the node's default timeout.
+WAIT_SECONDS = 0.3
+REQUEST_TIMEOUT_MS = 150
+WAITING = {"wait", "min_revision"}
+PORTS = range(21500, 22000)
+
+LEFT_OUT = {
+    # The node would connect to the generated address.
+    "AddMember",
+    "UpdateMember",
+    # These end, freeze or damage a node on purpose.
+    "LabCorrupt",
+    "LabFailDisk",
+    "LabNode",
+    "LabPlay",
+    "LabStall",
+}
+
+
+class Fault(Exception):
+    """Ends the requests to one cluster. The next operation gets a new one."""
+
+
+class Cluster:
+    """Three nodes. Requests go to the leader, where they find a key, a lease, a lock and an election."""
+
+    def __init__(self, urls: list[str], nodes: list[subprocess.Popen[bytes]], log: Path) -> None:
+        self.urls, self.nodes, self.log = urls, nodes, log
+        self.session = requests.Session()
+        self.session.trust_env = False
+        self.url = self.lease = self.follower = ""
+        self.refill()
+
+    def call(self, method: str, url: str, body: object = None, **query: object) -> Any:
+        response = self.session.request(method, url, json=body, params=query, timeout=DEADLINE_SECONDS)
+        response.raise_for_status()
+        return response.json()
+
+    def fill(self) -> None:
+        roles = {url: self.call("GET", f"{url}/status") for url in self.urls}
+        self.url = next(url for url, status in roles.items() if status["role"] == "leader")
+        self.follower = next(status["nodeId"] for url, status in roles.items() if url != self.url)
+        self.call("PUT", f"{self.url}/key/{extremes.KEY}", 1)
+        if self.lease:
+            self.session.delete(f"{self.url}/v1/leases/{self.lease}", timeout=DEADLINE_SECONDS)
+        self.lease = self.call("POST", f"{self.url}/v1/leases", ttl=3_600_000)["lease"]
+        self.call("POST", f"{self.url}/v1/locks/{extremes.NAME}", lease=self.lease)
+        self.call("POST", f"{self.url}/v1/elections/{extremes.NAME}", 1, lease=self.lease)
+
+    def refill(self) -> None:
+        end = time.monotonic() + DEADLINE_SECONDS
+        while time.monotonic() < end:
+            self.check_nodes()
+            with suppress(requests.RequestException, StopIteration):
+                return self.fill()
+            time.sleep(0.05)
+        raise Fault("the cluster takes no writes")
+
+    def check_nodes(self) -> None:
+        for node in self.nodes:
+            if node.poll() is not None:
+                raise Fault(f"a node exited with {node.returncode}:\n{self.log.read_text()[-1000:]}")
+
+    def send(self, case: schemathesis.Case, text: str | None = None) -> int | str:
+        """Returns the status. `text` replaces the body. Placeholders become the current lease and follower."""
+        arguments = case.as_transport_kwargs(base_url=self.url)
+        if text is not None:
+            arguments.pop("json", None)
+            arguments["data"] = text.replace(extremes.LEASE, self.lease)
+            arguments["headers"]["Content-Type"] = "application/json"
+        try:
+            request = self.session.prepare_request(requests.Request(**arguments))
+        except (requests.RequestException, ValueError):
+            return "not HTTP"
+        for placeholder, value in ((extremes.LEASE, self.lease), (extremes.FOLLOWER, self.follower)):
+            request.url = request.url.replace(quote(placeholder), value)
+
+        waits = isinstance(case.query, dict) and not WAITING.isdisjoint(case.query)
+        try:
+            status = self.exchange(request, waits)
+            self.check_nodes()
+            if status == 500:
+                raise Fault("status 500")
+            if status == 200 and (request.method == "DELETE" or case.path == "/v1/leader"):
+                self.refill()
+        except Fault as fault:
+            raise Fault(f"{request.method} {request.url:.300} {case.headers} {request.body!r:.3000}: {fault}") from None
+        return status
+
+    def exchange(self, request: requests.PreparedRequest, waits: bool) -> int | str:
+        try:
+            timeout = (DEADLINE_SECONDS, WAIT_SECONDS if waits else DEADLINE_SECONDS)
+            with self.session.send(request, stream=True, allow_redirects=False, timeout=timeout) as response:
+                # A stream of events never ends.
+                if "text/event-stream" not in response.headers.get("Content-Type", ""):
+                    _ = response.content
+                return response.status_code
+        except requests.RequestException as error:
+            if waits and isinstance(error, requests.ReadTimeout):
+                return "waits"
+            # A node that aborts closes its connections just before it exits.
+            time.sleep(1)
+            self.check_nodes()
+            raise Fault(f"no response: {error!s:.300}") from None
+
+
+def free_ports() -> Iterator[int]:
+    for port in PORTS:
+        with suppress(OSError):
+            socket.create_server(("127.0.0.1", port)).close()
+            yield port
+
+
+@contextmanager
+def new_cluster() -> Iterator[Cluster]:
+    ports = list(islice(free_ports(), 3))
+    urls = [f"http://127.0.0.1:{port}" for port in ports]
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        log = stack.enter_context((directory / "log").open("a"))
+        nodes = []
+        for port, url in zip(ports, urls, strict=True):
+            peers = ",".join(other for other in urls if other != url)
+            flags = ["--lab", f"--node-id=node-{port}", f"--port={port}", f"--peers={peers}"]
+            flags += [f"--data-dir={directory}/{port}", f"--request-timeout-ms={REQUEST_TIMEOUT_MS}"]
+            nodes.append(stack.enter_context(subprocess.Popen([os.environ["BELLWETHER"], "serve", *flags], stderr=log)))
+            stack.callback(nodes[-1].kill)
+        cluster = Cluster(urls, nodes, directory / "log")
+        stack.enter_context(cluster.session)
+        yield cluster
+        # A write may have been accepted that ends a node only when it is applied.
+        cluster.refill()
+        cluster.check_nodes()
+
+
+def send_extremes(cluster: Cluster, operation: schemathesis.APIOperation) -> Iterator[int | str]:
+    """Changes one parameter or field of a valid request at a time."""
+    definition = operation.definition.raw
+    name, parameters = definition["operationId"], definition.get("parameters", [])
+    bodies = extremes.BODIES.get(name, [])
+    if name == "Diagnosis":
+        facts = [cluster.call("GET", f"{url}/v1/facts") for url in cluster.urls]
+        bodies = [{"facts": facts, "outdated": ["old"]}]
+    if "requestBody" in definition and not bodies:
+        raise Fault("add a valid body to extremes.BODIES")
+
+    def send(text: str | None, place: str = "query", changed: dict[str, str] | None = None) -> int | str:
+        path = {each["name"]: extremes.PATH[each["name"]] for each in parameters if each["in"] == "path"}
+        parts = {"path": path, "query": dict(extremes.QUERIES.get(name, {})), "header": {}}
+        parts[place].update(changed or {})
+        path = {key: quote(value, safe="") for key, value in path.items()}
+        return cluster.send(operation.Case(path_parameters=path, query=parts["query"], headers=parts["header"]), text)
+
+    texts = [json.dumps(body) for body in bodies] or [None]
+    for text in texts:
+        if send(text) == 400:
+            raise Fault(f"the request that should be valid gets 400; correct it in extremes.py: {text!s:.200}")
+    for parameter in parameters:
+        for value in extremes.bounds(parameter["schema"]) + extremes.TEXTS:
+            yield send(texts[0], parameter["in"], {parameter["name"]: value})
+    for body in bodies:
+        yield from map(send, extremes.extreme_bodies(body))
+
+
+def send_generated(cluster: Cluster, operation: schemathesis.APIOperation) -> list[int | str]:
+    cases: list[schemathesis.Case] = []
+
+    @hypothesis.seed(SEED)
+    @hypothesis.settings(
+        max_examples=EXAMPLES,
+        database=None,
+        deadline=None,
+        phases=[hypothesis.Phase.generate],
+        suppress_health_check=list(hypothesis.HealthCheck),
+    )
+    @hypothesis.given(hypothesis.strategies.one_of(*map(operation.as_strategy, schemathesis.GenerationMode)))
+    def generate(case: schemathesis.Case) -> None:
+        cases.append(case)
+
+    generate()
+    return [cluster.send(case) for case in cases]
+
+
+def main(chosen: set[str]) -> int:
+    print(f"reproduce: TEST_SEED={SEED} EXAMPLES={EXAMPLES} tests/schema/run", *chosen)
+    with new_cluster() as cluster:
+        schema = schemathesis.openapi.from_dict(cluster.call("GET", f"{cluster.url}/openapi.json"))
+    operations = {each.ok().definition.raw["operationId"]: each.ok() for each in schema.get_all_operations()}
+    if unknown := (chosen | LEFT_OUT) - operations.keys():
+        sys.exit(f"no such operations: {unknown}")
+    # A new route with an address must not get generated ones either.
+    for name, operation in operations.items():
+        if name not in LEFT_OUT and any("url" in parameter.name.lower() for parameter in operation.iter_parameters()):
+            sys.exit(f"{name} takes an address: add it to LEFT_OUT")
+
+    sent = failed = 0
+    for name in sorted((chosen or operations.keys()) - LEFT_OUT):
+        for send in (send_extremes, send_generated):
+            statuses: Counter[int | str] = Counter()
+            try:
+                with new_cluster() as cluster:
+                    statuses.update(send(cluster, operations[name]))
+                print(f"ok      {name}, {send.__name__}: {dict(statuses)}")
+            except Fault as fault:
+                failed += 1
+                print(f"FAILED  {name}, {send.__name__}: {fault}")
+            sent += statuses.total()
+    print(f"schema: {sent} requests, {failed} failed")
+    return int(failed > 0 or sent == 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main(set(sys.argv[1:])))
