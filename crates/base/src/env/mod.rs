@@ -19,6 +19,7 @@ pub mod lines;
 pub mod net;
 pub mod open_files;
 pub mod overlay;
+pub mod panics;
 pub mod planted;
 pub mod platform;
 pub mod process;

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::document::Document;
 use bellwether_api::long_reads::LONG_BYTES;
-use bellwether_base::env::Workers;
+use bellwether_base::env::{Workers, panics};
 use bellwether_etcd_api::ETCD_DESCRIPTORS;
 
 static POOL: LazyLock<DescriptorPool> =
@@ -58,6 +58,10 @@ impl Method {
     /// Encodes the JSON documents of a body. An empty body counts as an empty document. A call with one
     /// request reads the first document and ignores the rest.
     pub fn encode(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
+        panics::parse(|| self.encode_all(body)).map_err(serde::de::Error::custom)?
+    }
+
+    fn encode_all(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
         let most = if self.descriptor.is_client_streaming() { usize::MAX } else { 1 };
         let documents = serde_json::Deserializer::from_slice(body).into_iter::<Document>().take(most);
         let encoded: Result<Vec<Bytes>, _> = documents.map(|document| self.encode_one(document?)).collect();

@@ -16,6 +16,7 @@ use prost::Message;
 
 use bellwether_base::env::Jwt;
 use bellwether_base::env::jwt::{Claims, Keys};
+use bellwether_base::env::panics;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_store::Users;
@@ -99,14 +100,16 @@ impl Tokens {
     /// Returns the user of a token, and the revision of the users at which it was made.
     pub fn read(&self, token: &str, users: &Users, now_ms: u64) -> Result<(String, u64, Proof)> {
         let read = match &self.jwt {
-            None => verify(token, users.token_key())
+            None => panics::parse(|| verify(token, users.token_key()))?
                 .filter(|ticket| lives(ticket.issued_ms, now_ms, self.ttl))
                 .map(|ticket| (ticket.name, ticket.revision, Proof::Ours(users.token_key().to_vec()))),
             Some(jwt) => {
                 let keys = jwt.keys().now();
-                keys.verify(token, now_ms).map(|Claims { username, revision, exp, .. }| {
-                    (username, revision, Proof::Jwt { keys, ends_ms: exp.saturating_mul(1000) })
-                })
+                panics::parse(|| keys.verify(token, now_ms))?.map(
+                    |Claims { username, revision, exp, .. }| {
+                        (username, revision, Proof::Jwt { keys, ends_ms: exp.saturating_mul(1000) })
+                    },
+                )
             }
         };
         read.ok_or_else(|| Unauthorized::InvalidToken.into())
