@@ -108,6 +108,8 @@ struct Shared {
     health: Arc<Health>,
     reads: Arc<Reads>,
     watching: watch::Hub,
+    /// Wakes those who wait for a lock or an election. They are no watches of clients, and do not count as such.
+    contenders: watch::Hub,
     leaderless: Arc<Leaderless>,
     recent: Arc<Recent>,
     last_backup: LastBackup,

@@ -144,12 +144,14 @@ impl Node {
         };
         let health = Arc::new(Health::new(identity.alarm.clone()));
         let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
+        let contenders = watch::Hub::new(store.clone(), Arc::default(), limits.for_contenders());
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
         let config = Arc::new(config);
         let local = Arc::new(LocalNode::new(config.clone(), &world, identity));
         let shared = Shared {
             faults,
             watching,
+            contenders,
             directory: Arc::new(DirectoryCheck::new(fenced, log.clone())),
             leaderless: Arc::default(),
             recent: Arc::default(),
@@ -386,9 +388,11 @@ impl Node {
         tasks.spawn(consensus.clone().purge_after_snapshots());
         tasks.spawn(event_log::run(consensus.clone()));
         tasks.spawn(write_log.tell(consensus.clone()));
-        // It works for clients.
-        let feeding = feed_watchers(self.shared.watching.clone(), consensus.clone(), health.clone());
-        tasks.0.spawn_on(feeding, &world.threads.next_serving());
+        // They work for clients.
+        for hub in [&self.shared.watching, &self.shared.contenders] {
+            let feeding = feed_watchers(hub.clone(), consensus.clone(), health.clone());
+            tasks.0.spawn_on(feeding, &world.threads.next_serving());
+        }
         tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
         tasks.spawn(reads.clone().recover());
         tasks.spawn(self.shared.recent.clone().probe_core());
@@ -402,6 +406,7 @@ impl Node {
             health: health.clone(),
             versions,
             metrics: metrics.clone(),
+            requests: self.shared.requests.clone(),
             changing: tokio::sync::Mutex::default(),
         });
         tasks.spawn(members.clone().look_after());

@@ -44,14 +44,13 @@ impl Consensus {
         members.map(|(id, member)| (MemberId(*id), member.clone())).collect()
     }
 
-    /// Writes the new addresses of members that have moved to the membership.
-    pub async fn adopt_addresses(&self) -> Result<(), ProposeError> {
+    /// The members that have moved, with the new addresses that the membership does not have yet.
+    pub fn moved_members(&self) -> BTreeMap<MemberId, Member> {
         let moved = self.members().into_iter().filter_map(|(id, member)| {
             let url = self.addresses().find(id, &member.url);
             (url != member.url).then_some((id, Member { url, ..member }))
         });
-        let moved: BTreeMap<_, _> = moved.collect();
-        if moved.is_empty() { Ok(()) } else { self.set_members(moved, BTreeSet::new()).await }
+        moved.collect()
     }
 
     /// Adds learners or updates members, and removes the learners in `dropped`.

@@ -20,7 +20,8 @@ use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 use super::row::{Row, RowId, TailRow};
 use super::state::{StoreState, read_row};
 use super::table::invalid;
-use super::types::{KeyRange, KeyValue, Lease};
+use super::types::{KeyRange, KeyValue, Lease, RangeQuery};
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::precondition::Is;
@@ -96,7 +97,11 @@ impl<'a> Applying<'a> {
         if let Some(idempotency) = &command.idempotency
             && let Some(reply) = self.answer_again(idempotency)?
         {
-            return Ok(reply);
+            return if is_planted(Bug::RepetitionExecuted) {
+                self.execute_command(command)
+            } else {
+                Ok(reply)
+            };
         }
         if let Some(why) = self.applied.alarms.refuse(command) {
             return Ok(Reply::Refused { why });
@@ -191,7 +196,7 @@ impl<'a> Applying<'a> {
         debug_assert!(id.revision > self.visible, "readers must not see half an entry");
         debug_assert!(latest.is_none_or(|latest| latest.id < id), "the versions of a key are in order");
         self.tail.push(id, TailRow::Value(Box::new(row)));
-        self.leases.attach(&put.key, lease);
+        self.leases.attach(&put.key, lease, next.create_revision);
         self.revision = id.revision;
         let Latest { create_revision, version, .. } = next;
         let previous = old.filter(|_| put.prev_kv);
@@ -259,7 +264,7 @@ impl<'a> Applying<'a> {
                     previous.push(read_row(tail, view, latest.id)?);
                 }
                 let id = making.next_row()?;
-                leases.attach(&key, 0);
+                leases.detach(&key);
                 tail.push(id, TailRow::Tombstone { key, previous: latest.id });
                 *revision = id.revision;
                 io::Result::Ok(id)
@@ -290,7 +295,7 @@ impl<'a> Applying<'a> {
             }
             let id = making.next_row()?;
             self.index.record(&key, Latest { id, create_revision: 0, version: 0 });
-            self.leases.attach(&key, 0);
+            self.leases.detach(&key);
             self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id });
             self.revision = id.revision;
             self.worked(1);
@@ -321,7 +326,9 @@ impl<'a> Applying<'a> {
         let Some(Lease { ttl_s, .. }) = self.leases.get(id) else {
             return Reply::Refused { why: Refusal::LeaseNotFound };
         };
-        self.leases.put(id, ttl_s);
+        if !is_planted(Bug::RenewalIgnored) {
+            self.leases.put(id, ttl_s);
+        }
         Reply::Lease(Granted { revision: self.revision, ttl_s })
     }
 
@@ -412,7 +419,12 @@ impl StoreState {
         let operations = txn.success.iter().chain(&txn.failure).map(|operation| match &operation.op {
             Some(txn_op::Op::Range(range)) => {
                 let rows = self.rows_in(&range.key, &range.range_end);
-                if is_cut_early(range) { rows.min(range.limit as usize) } else { rows }
+                let query = RangeQuery::from(range);
+                match self.leases.queues.candidates(&query, rows).filter(|_| query.at.is_none()) {
+                    Some(keys) => keys.len(),
+                    None if is_cut_early(range) => rows.min(range.limit as usize),
+                    None => rows,
+                }
             }
             Some(txn_op::Op::Delete(delete)) => self.rows_in(&delete.key, &delete.range_end),
             Some(txn_op::Op::Txn(nested)) => self.rows_of_txn(nested),

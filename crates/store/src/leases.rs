@@ -17,8 +17,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::queues::Queues;
 use super::table::invalid;
 use super::types::Lease;
+use bellwether_base::types::Revision;
 
 const MS_PER_SECOND: u64 = 1000;
 
@@ -33,6 +35,7 @@ pub(super) struct Leases {
     /// The deadline and the id of each lease, ordered by deadline.
     by_deadline: BTreeSet<(u64, i64)>,
     of_key: BTreeMap<Bytes, i64>,
+    pub queues: Queues,
     /// The changes since the last log entry ended.
     changes: Vec<LeaseChange>,
 }
@@ -118,8 +121,13 @@ impl Leases {
         self.changes.push((id, None));
     }
 
-    /// Notes the lease of a key that was written. 0 means that the key has no lease or was deleted.
-    pub fn attach(&mut self, key: &[u8], lease: i64) {
+    /// Notes that a key was deleted.
+    pub fn detach(&mut self, key: &[u8]) {
+        self.attach(key, 0, 0);
+    }
+
+    /// Notes the lease of a key that was written, and that was created at this revision. 0 means no lease.
+    pub fn attach(&mut self, key: &[u8], lease: i64, created: Revision) {
         if lease == 0 && self.of_key.is_empty() {
             return;
         }
@@ -132,6 +140,8 @@ impl Leases {
         if before == Some(lease) {
             return;
         }
+        self.queues.remove(key, before.unwrap_or(0));
+        self.queues.add(key, lease, created);
         if let Some((_, keys)) = before.and_then(|before| self.by_id.get_mut(&before)) {
             keys.remove(key);
         }
@@ -177,10 +187,10 @@ mod tests {
     #[test]
     fn a_key_hangs_on_one_lease_at_a_time() {
         let (mut leases, key) = (leases(), Bytes::from_static(b"k"));
-        leases.attach(&key, 7);
-        leases.attach(&key, 8);
+        leases.attach(&key, 7, 2);
+        leases.attach(&key, 8, 2);
         assert_eq!((leases.keys(7).count(), leases.keys(8).count()), (0, 1));
-        leases.attach(&key, 0);
+        leases.detach(&key);
         assert_eq!((leases.of_key(&key), leases.keys(8).count()), (0, 0));
     }
 

@@ -68,6 +68,7 @@ mod leases;
 mod order;
 mod part;
 mod pins;
+mod queues;
 mod range;
 mod read;
 mod rebuild;
@@ -109,11 +110,12 @@ pub use backup::{BACKUP_VERSION, Backup, BackupFile, BackupSource, HashCheck, Re
 pub use follow::HistoryReader;
 pub use found::{DamagedTable, FoundTable};
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
+pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
-pub use times::Times;
+pub use times::{NoRevision, Times};
 pub use types::{
     AppliedMembership, AppliedState, Change, HistoryPage, HistoryRow, KeyHistory, KeyRange, KeyValue,
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,

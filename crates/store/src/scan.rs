@@ -101,7 +101,15 @@ impl Scan {
     /// Begins a query on the state at revision `at`, which must be readable.
     pub fn new(state: &StoreState, query: RangeQuery, at: Revision) -> Self {
         let known_count = state.is_exactly(at).then(|| state.index.live_in(&query.range));
-        Self::begin(query, at, known_count)
+        let mut scan = Self::begin(query, at, known_count);
+
+        // The queues know only the newest state. The candidates are filtered and sorted like any other rows.
+        if let Some(keys) = known_count.and_then(|live| state.leases.queues.candidates(&scan.query, live)) {
+            let row = |key: &Bytes| state.index.latest(key).expect("a key with a lease exists").id;
+            scan.found = keys.into_iter().map(|key| Found::at(state, row(key))).collect();
+            scan.left = None;
+        }
+        scan
     }
 
     fn begin(query: RangeQuery, at: Revision, known_count: Option<usize>) -> Self {

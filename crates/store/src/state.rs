@@ -109,7 +109,9 @@ impl StoreState {
         let mut rows_read = 0;
         workers.pipe("rows", read, |versions| {
             index.record(versions.iter().map(|(key, latest, _)| (key, *latest)));
-            versions.iter().for_each(|(key, _, lease)| leases.attach(key, *lease));
+            versions
+                .iter()
+                .for_each(|(key, latest, lease)| leases.attach(key, *lease, latest.create_revision));
             rows_read += versions.len() as u64;
             Ok(())
         })?;

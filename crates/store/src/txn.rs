@@ -27,6 +27,7 @@ use super::reply::Reply;
 use super::scan::Scan;
 use super::state::{SharedStore, StoreState};
 use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy};
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::Refusal;
 use bellwether_base::proto::log::compare::With;
 use bellwether_base::proto::log::txn_op::Op;
@@ -56,6 +57,9 @@ impl<'a> Plan<'a> {
         let mut succeeded = true;
         for compare in &txn.compares {
             succeeded = succeeded && holds(compare)?;
+            if is_planted(Bug::OnlyFirstComparison) {
+                break;
+            }
         }
         let mut operations = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {

@@ -76,6 +76,16 @@ pub enum Bug {
     DamageIgnored,
     /// A node does not notice that its directory was deleted.
     DirectoryNotWatched,
+    /// A renewal is acknowledged, but leaves the deadline of its lease as it is.
+    RenewalIgnored,
+    /// A contender takes the lock when the one directly before it is gone, although others are still there.
+    WaiterJumpsTheQueue,
+    /// A node names the leader of an election without asking whether its own store is up to date.
+    ElectionReadLocally,
+    /// A write is carried out again although its idempotency key is known.
+    RepetitionExecuted,
+    /// A transaction evaluates only its first comparison.
+    OnlyFirstComparison,
 }
 
 #[cfg(any(test, feature = "testing"))]

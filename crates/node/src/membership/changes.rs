@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
 use crate::leader_transfer::{LeaderTransfer, soon};
+use crate::requests::Requests;
 use crate::writes::formats::Versions;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::random;
@@ -28,6 +29,7 @@ use bellwether_raft::view::{MemberView, View, first_http};
 use bellwether_raft::{Consensus, ProposeError};
 
 use super::hello::LocalNode;
+use super::steps::{Cause, Step};
 
 /// Between two looks at what is left to do.
 const LOOK: Duration = Duration::from_millis(250);
@@ -106,6 +108,7 @@ pub struct Members {
     pub health: Arc<Health>,
     pub versions: Arc<Versions>,
     pub metrics: Arc<Metrics>,
+    pub requests: Arc<Requests>,
     /// Held during a change, on the leader.
     pub changing: tokio::sync::Mutex<()>,
 }
@@ -217,12 +220,12 @@ impl Members {
             ProposeError::Refused(why, text) => unfit(why, text),
             ProposeError::Unknown(why) | ProposeError::Stopped(why) => Error::Unknown { why },
         };
-        let view = complete_last_change(consensus).await.map_err(failed)?;
+        let view = self.complete_last_change().await.map_err(failed)?;
         let find = |id: u64| {
             view.member(MemberId(id))
                 .ok_or_else(|| unfit(Unfit::MemberNotFound, format!("unknown member {}", MemberId(id))))
         };
-        let (id, done) = match change {
+        let (id, step) = match change {
             Change::Add(new) => {
                 url_is_free(&view.members, &new.url, None)?;
                 if new.replaces != 0 {
@@ -233,26 +236,26 @@ impl Members {
                 if added.aim == Aim::Learn {
                     may_have_another_learner(&view.members, self.local.config.max_learners)?;
                 }
-                (id, consensus.set_members([(id, added)].into(), BTreeSet::new()).await)
+                (id, Step::Set(id, added, BTreeSet::new()))
             }
             Change::Move(MemberAddress { member, url }) => {
                 let member = find(member)?;
                 url_is_free(&view.members, &url, Some(member.id))?;
                 let moved = Member { url, ..member.member() };
-                (member.id, consensus.set_members([(member.id, moved)].into(), BTreeSet::new()).await)
+                (member.id, Step::Set(member.id, moved, BTreeSet::new()))
             }
             Change::Remove(id) => {
                 let member = find(id)?;
-                let done = match member.voter {
+                let step = match member.voter {
                     true => {
                         if !is_planted(Bug::RemovedBlindly) {
                             majority_answers(consensus, None, Some(member.id)).await?;
                         }
-                        consensus.change_voters(None, Some(member.id)).await
+                        Step::Voters { promoted: None, removed: Some(member.id) }
                     }
-                    false => consensus.set_members(BTreeMap::new(), [member.id].into()).await,
+                    false => Step::DropLearner(member.id),
                 };
-                (member.id, done)
+                (member.id, step)
             }
             Change::Promote(id) => {
                 let member = find(id)?;
@@ -264,14 +267,16 @@ impl Members {
                     return Err(unfit(Unfit::NotCaughtUp, why));
                 }
                 majority_answers(consensus, Some(member.id), None).await?;
-                let promoted = consensus.change_voters(Some(member.id), None).await;
-                if promoted.is_ok() {
-                    self.metrics.counts.promoted_learners.inc();
-                }
-                (member.id, promoted)
+                (member.id, Step::Voters { promoted: Some(member.id), removed: None })
             }
         };
-        done.map(|()| id).map_err(failed)
+
+        let is_promotion = matches!(step, Step::Voters { promoted: Some(_), .. });
+        self.take_step(step, Cause::Request).await.map_err(failed)?;
+        if is_promotion {
+            self.metrics.counts.promoted_learners.inc();
+        }
+        Ok(id)
     }
 
     /// On the leader: completes what a crash left half done, lets learners vote that have everything, and
@@ -299,7 +304,7 @@ impl Members {
     async fn next_step(&self) -> Result<(), ProposeError> {
         let Ok(_alone) = self.changing.try_lock() else { return Ok(()) };
         let consensus = &self.consensus;
-        let view = complete_last_change(consensus).await?;
+        let view = self.complete_last_change().await?;
         let wants_to_vote = |member: &&MemberView| match member.aim {
             Aim::Learn => self.local.config.autopilot && member.has_started(),
             Aim::Vote | Aim::Replace(_) => true,
@@ -307,7 +312,10 @@ impl Members {
         let learners = view.members.iter().filter(|member| !member.voter);
         let Some(ready) = learners.filter(wants_to_vote).find(|learner| has_nearly_all(consensus, learner))
         else {
-            return consensus.adopt_addresses().await;
+            for (id, moved) in consensus.moved_members() {
+                self.take_step(Step::Set(id, moved, BTreeSet::new()), Cause::Cluster).await?;
+            }
+            return Ok(());
         };
         let replaced = match ready.aim {
             Aim::Replace(old) => view.member(old).filter(|old| old.voter),
@@ -322,32 +330,34 @@ impl Members {
         if majority_answers(consensus, Some(ready.id), replaced.map(|old| old.id)).await.is_err() {
             return Ok(());
         }
-        consensus.change_voters(Some(ready.id), replaced.map(|old| old.id)).await?;
+        let step = Step::Voters { promoted: Some(ready.id), removed: replaced.map(|old| old.id) };
+        self.take_step(step, Cause::Cluster).await?;
         let place = replaced.map(|old| format!(", and replaces member {}", old.id)).unwrap_or_default();
         consensus.log_event(&format!("{} is a voter now, as member {}{place}", ready.name, ready.id));
         Ok(())
+    }
+
+    /// Waits until the last change is committed, and does the second half of one that a crash has cut short.
+    /// Returns how things stand then, if this node may make the next change.
+    async fn complete_last_change(&self) -> Result<View, ProposeError> {
+        let consensus = &self.consensus;
+        let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
+        leading().ok_or(ProposeError::NotLeader)?;
+        let prompt = consensus.timing().prompt();
+        soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
+        if consensus.view().joint {
+            self.take_step(Step::Complete, Cause::Cluster).await?;
+            tracing::warn!("completed an interrupted change of the membership");
+            // It may have removed this node.
+            soon(Instant::now() + prompt, || !consensus.view().joint).await;
+        }
+        leading().filter(|view| !view.joint).ok_or(ProposeError::NotLeader)
     }
 }
 
 fn refused(why: Unfit, text: String) -> pb::ChangeMembersReply {
     let refused = pb::MembersRefused { why: why.into(), text };
     pb::ChangeMembersReply { result: Some(Outcome::Refused(refused)), membership: None }
-}
-
-/// Waits until the last change is committed, and does the second half of one that a crash has cut short.
-/// Returns how things stand then, if this node may make the next change.
-async fn complete_last_change(consensus: &Consensus) -> Result<View, ProposeError> {
-    let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
-    leading().ok_or(ProposeError::NotLeader)?;
-    let prompt = consensus.timing().prompt();
-    soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
-    if consensus.view().joint {
-        consensus.leave_joint().await?;
-        tracing::warn!("completed an interrupted change of the membership");
-        // It may have removed this node.
-        soon(Instant::now() + prompt, || !consensus.view().joint).await;
-    }
-    leading().filter(|view| !view.joint).ok_or(ProposeError::NotLeader)
 }
 
 /// A leader that has removed itself may change nothing more: openraft forbids it.

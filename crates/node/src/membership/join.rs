@@ -27,6 +27,7 @@ use super::bootstrap::founding::member_id;
 use super::bootstrap::run::{Hellos, heard};
 use super::changes::{Members, leads_as_voter};
 use super::hello::{Hello, LocalNode};
+use super::steps::{Cause, Step};
 
 // ---- the newcomer's side
 
@@ -239,7 +240,7 @@ async fn add_learner(
         member.name,
         member.url
     );
-    let joined = consensus.set_members([(id, member)].into(), dropped).await;
+    let joined = members.take_step(Step::Set(id, member, dropped), Cause::Cluster).await;
     joined.map(|()| id).map_err(|why| wait(why.to_string()))
 }
 

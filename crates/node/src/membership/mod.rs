@@ -26,6 +26,7 @@ pub mod register;
 pub mod repair;
 pub mod restore;
 pub mod runs;
+mod steps;
 pub mod survivors;
 pub mod takeover;
 

@@ -37,7 +37,7 @@ pub async fn found_with<R: ReadAt + Sync>(
     let (name, incarnation) = (filling.identity.name.clone(), filling.identity.incarnation);
     let set = FoundingSet::new(vec![Founder { name: name.clone(), incarnation, url }]);
     let membership = bellwether_raft::founding_membership(&set.members())?;
-    let restored = backup.restore(disk, &world.workers, membership, ahead)?;
+    let restored = backup.restore_at(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
     let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;
     bellwether_raft::seed(&log, &set.members()).await?;
     // Who joins must not begin with an empty state and that entry: it gets the whole state instead.

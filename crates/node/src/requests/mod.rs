@@ -28,6 +28,7 @@ use bellwether_base::env::World;
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::proto::log::{Unauthorized, change_users::Change, command::Op};
 use bellwether_base::proto::peer::change_members_request::Change as MemberChange;
+use bellwether_base::types::MemberId;
 use bellwether_store::Reply;
 
 use self::audit::AuditLog;
@@ -83,6 +84,8 @@ pub enum Subject {
     /// It contains values and password hashes, so `record` picks single fields from it.
     Command(Op),
     Members(MemberChange),
+    /// A member, with its URL, that the cluster changes by itself.
+    Member(MemberId, Option<String>),
     /// The method and path of a request that was denied before it was parsed.
     Route(Excerpt),
 }

@@ -88,6 +88,10 @@ impl<'a> Record<'a> {
             None => record.action.key = request.key.map(|key| key.text().into()),
             Some(Subject::Command(op)) => record.add_command(op, reply),
             Some(Subject::Members(change)) => record.details = Some(member_details(change)),
+            Some(Subject::Member(id, url)) => {
+                record.details =
+                    Some(Details::Member { member: Some(id.to_string()), url: url.as_deref().map(name) });
+            }
             Some(Subject::Route(route)) => record.details = Some(Details::Route { route: route.text() }),
         }
         record.action.operation = request.operation;

@@ -1,8 +1,11 @@
 //! Checks the caller's permissions before anything reaches the node.
 //!
-//! No other file in this module has the node. [`Session::authorize`] and [`Session::admit`] give access
+//! No other file in this module has the node. [`Session::authorize`] and [`Tracked::admit`] give access
 //! to it after a successful check. [`Session::node`] gives access for data that every client may
 //! see. With authentication off, every caller may do everything, and a check only reads one flag.
+//!
+//! Every check belongs to a [`Tracked`] request, which writes a denial to the audit log. [`Session::may`] is only a
+//! question: it denies nothing, and gives no access.
 //!
 //! A write is checked twice: by `admit`, and again when it is applied. So a permission that is
 //! revoked in between no longer counts, and all members decide alike.
@@ -13,14 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::peers::Running;
+use crate::requests::{Kind, Outcome};
 use crate::writes::Writes;
 use crate::{Node, Shared};
 use bellwether_base::env::net::Remote;
-use bellwether_base::error::Result;
+use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, ReadError, Store, Who};
 
+use super::requests::{Tracked, start_of};
 use super::{IdempotencyKey, ReadOptions};
 
 /// The sender of a request. Each command in the log names its caller.
@@ -128,8 +133,20 @@ impl Session {
         self.running().ok_or_else(|| self.node().health.no_cluster())
     }
 
-    /// Gives access to the node if the caller has the permission `access`.
-    pub(super) fn authorize(&self, access: Access<'_>) -> Result<&Shared> {
+    /// Gives access to the node if the caller has the permission `access`. For an operation that is reported only if
+    /// it is denied.
+    pub(super) fn authorize(&self, operation: &'static str, access: Access<'_>) -> Result<&Shared> {
+        self.check(access).inspect_err(|error| {
+            self.track(operation, Kind::Read, key_of(access)).finish(Outcome::Failed(error));
+        })
+    }
+
+    /// Whether the caller has the permission, for a reply that shows more to those who have it.
+    pub(super) fn may(&self, access: Access<'_>) -> bool {
+        self.check(access).is_ok()
+    }
+
+    fn check(&self, access: Access<'_>) -> Result<&Shared> {
         self.store().authorize_access(self.caller.who(), access)?;
         Ok(self.node())
     }
@@ -146,35 +163,51 @@ impl Session {
 
     /// Whether the caller may know the members of the cluster and their addresses.
     pub fn is_trusted(&self) -> bool {
-        self.require_login().is_ok()
+        self.may(Access::Login)
     }
 
+    /// For a protocol that judges a request before it parses it. It reports a denial with [`Session::note_denial`].
     pub fn require_login(&self) -> Result<()> {
-        self.authorize(Access::Login).map(drop)
+        self.check(Access::Login).map(drop)
+    }
+
+    /// Like [`Session::require_login`], for the role `root`.
+    pub fn require_root(&self) -> Result<()> {
+        self.check(Access::Root).map(drop)
     }
 
     /// Returns an error if the caller may not read this node's metrics.
     pub fn require_metrics(&self) -> Result<()> {
-        if self.config().metrics_need_login { self.require_login() } else { Ok(()) }
+        let access = if self.config().metrics_need_login { Access::Login } else { Access::Open };
+        self.authorize("metrics", access).map(drop)
+    }
+}
+
+impl<'a> Tracked<&'a Session> {
+    /// Gives access to the node if the caller has the permission `access`. A denial ends this request.
+    pub fn authorize(&mut self, access: Access<'_>) -> Result<&'a Shared> {
+        let session = self.session;
+        session.check(access).inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
-    /// Returns an error if the caller does not have the role `root`.
-    pub fn require_root(&self) -> Result<()> {
-        self.authorize(Access::Root).map(drop)
+    /// Like [`Tracked::authorize`], with all permissions that a command needs.
+    pub fn authorize_command(&mut self, command: &log::Command) -> Result<()> {
+        let allowed = self.session.store().authorize(command).map_err(Error::from);
+        allowed.inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
     /// Returns the result of `read`, at the revision `at`, if the caller has the permission `access`. The
     /// permission is checked again after the read, because users or permissions may have changed in the
     /// meantime.
-    pub(super) fn look<T>(
-        &self,
+    pub fn look<T>(
+        &mut self,
         access: Access<'_>,
         at: Option<Revision>,
         read: impl FnOnce(&Store) -> Result<T, ReadError>,
     ) -> Result<T> {
-        let auth_revision = self.store().auth_revision();
+        let auth_revision = self.session.store().auth_revision();
         let found = read(&self.authorize(access)?.store).map_err(|error| error.at(at))?;
-        if self.store().auth_revision() != auth_revision {
+        if self.session.store().auth_revision() != auth_revision {
             self.authorize(access)?;
         }
         Ok(found)
@@ -183,11 +216,23 @@ impl Session {
     /// Gives access to the writes for this command if its caller has the permissions for it. Apply
     /// checks the command again; this check only refuses early. Before it refuses, it waits for the
     /// newest users and permissions, which this member may not have yet.
-    pub(super) async fn admit(&self, command: &log::Command, timeout: Duration) -> Result<&Writes> {
-        if self.store().authorize(command).is_err() {
-            Box::pin(self.readable(ReadOptions::newest(false, timeout))).await?;
-            self.store().authorize(command)?;
+    pub async fn admit(&mut self, command: &log::Command, timeout: Duration) -> Result<&'a Writes> {
+        let session = self.session;
+        if session.store().authorize(command).is_err() {
+            let newest = Box::pin(session.readable(ReadOptions::newest(false, timeout))).await;
+            newest.inspect_err(|error| self.finish(Outcome::Failed(error)))?;
+            self.authorize_command(command)?;
         }
-        Ok(&self.require_running()?.writes)
+        let running = session.require_running().inspect_err(|error| self.finish(Outcome::Failed(error)))?;
+        Ok(&running.writes)
+    }
+}
+
+/// The key that the audit log names for a denial.
+fn key_of(access: Access<'_>) -> Option<&[u8]> {
+    match access {
+        Access::Read(range) | Access::Write(range) => Some(start_of(range)),
+        Access::ReadKey(key) | Access::WriteKey(key) => Some(key),
+        Access::Open | Access::Login | Access::Root => None,
     }
 }

@@ -101,11 +101,11 @@ impl Session {
     /// backup has every write that was acknowledged before this call.
     pub async fn backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
         let mut tracked = self.track_long("backup", Kind::Access);
-        tracked.finish_with(self.begin_backup(rest).await)
+        let node = tracked.authorize(Access::Root)?;
+        tracked.finish_with(self.begin_backup(node, rest).await)
     }
 
-    async fn begin_backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
-        let node = self.authorize(Access::Root)?;
+    async fn begin_backup(&self, node: &crate::Shared, rest: Option<Rest>) -> Result<BackupParts> {
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, Rest { tag, from }) = match known {
             Some(known) => known,

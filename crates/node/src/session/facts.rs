@@ -12,6 +12,7 @@ use bellwether_base::error::Result;
 use bellwether_base::types::Role;
 use bellwether_doctor::{Certificate, Client, Facts, Member};
 use bellwether_raft::view::{MemberView, View};
+use bellwether_store::Access;
 use bellwether_store::repair::has_damaged_file;
 
 use super::{Busiest, Load, Session, Status};
@@ -25,12 +26,13 @@ const MIN_SILENCE: Duration = Duration::from_secs(2);
 impl Session {
     /// With authentication on, the caller must have logged in.
     pub fn facts(&self) -> Result<Facts> {
-        self.require_login()?;
+        self.authorize("facts", Access::Login)?;
         let has_repaired_table = has_damaged_file(&*self.node().world.disk).unwrap_or(false);
         let mut facts =
             Facts { certificates: self.certificates(), has_repaired_table, ..self.measurements() };
         // A caller who may not see the clients still gets the other facts.
-        if let Ok(Busiest { window, total, clients, .. }) = self.busiest() {
+        if self.may(Access::Root) {
+            let Busiest { window, total, clients, .. } = self.busiest()?;
             let rate = |load: Load| load.requests() as f64 / window.as_secs_f64();
             facts.requests_per_second = rate(total);
             facts.busiest_client = clients.into_iter().next().map(|client| Client {
@@ -121,7 +123,10 @@ impl Session {
         let paths: Vec<_> = sides.flat_map(|side| side.trusted_ca.iter().chain([&side.cert])).collect();
         let path_of = |name: &str| {
             let path = paths.iter().find(|path| path.ends_with(Path::new(name)))?;
-            self.require_root().ok().and(path::absolute(path).ok()).map(|path| path.display().to_string())
+            path::absolute(path)
+                .ok()
+                .filter(|_| self.may(Access::Root))
+                .map(|path| path.display().to_string())
         };
         let now = (node.world.clock.now_ms() / 1000).cast_signed();
         let ends = node.world.security.tls.iter().flat_map(|tls| tls.certificate_ends());

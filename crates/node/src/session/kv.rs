@@ -13,7 +13,7 @@ use super::ops::{
     KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeQuery, RangeRead,
     ReadError, Txn, TxnDone,
 };
-use super::requests::start_of;
+use super::requests::{Tracked, start_of};
 use super::{ReadOptions, Session, WriteOptions, Written};
 
 /// The part of a key's history that is read in one step: some tens of microseconds.
@@ -61,8 +61,7 @@ impl Session {
         async move {
             let mut tracked = self.track_command(&command, Kind::Write);
             // This check of the permissions only refuses early. Apply makes the one that counts.
-            let admitted = self.admit(&command, options.timeout).await;
-            let writes = admitted.inspect_err(|error| tracked.finish(Outcome::Failed(error)))?;
+            let writes = tracked.admit(&command, options.timeout).await?;
             let written = writes.submit(command, options).await.and_then(|(written, sent)| {
                 tracked.request.waited = sent;
                 match written.reply {
@@ -119,11 +118,11 @@ impl Session {
 
         let done = async {
             tracked.readable(options).await?;
-            store.authorize(&command)?;
+            tracked.authorize_command(&command)?;
             // On the heap, because otherwise every call of the KV service would carry this state.
             let read = Box::pin(store.read_txn(&txn, pace)).await;
             // Users or permissions may have changed during the read.
-            store.authorize(&command)?;
+            tracked.authorize_command(&command)?;
             match read.map_err(|error| error.at(None))? {
                 Reply::Refused { why } => Err(Error::Refused(why)),
                 reply => reply.try_into(),
@@ -143,7 +142,7 @@ impl Session {
         let mut tracked = self.track("get", Kind::Read, Some(key));
         let found = tracked.readable(options).await.and_then(|()| {
             self.metrics().counts.ranges.inc();
-            self.look(Access::ReadKey(key), at, |store| store.get(key, at))
+            tracked.look(Access::ReadKey(key), at, |store| store.get(key, at))
         });
         tracked.finish_with(found)
     }
@@ -156,7 +155,7 @@ impl Session {
             self.track(if is_one { "get" } else { "range" }, Kind::Read, Some(start_of(&range)));
         let read = tracked.readable(options).await.and_then(|()| {
             self.metrics().counts.ranges.inc();
-            self.look(Access::Read(&range), at, |store| store.begin_range(query))
+            tracked.look(Access::Read(&range), at, |store| store.begin_range(query))
         });
         match read {
             // Most of the time of a long range is still to come.
@@ -169,10 +168,9 @@ impl Session {
     /// by page.
     pub async fn changes(&self, range: KeyRange, after: Revision, options: ReadOptions) -> Result<Changes> {
         let mut tracked = self.track("changes", Kind::Read, Some(start_of(&range)));
-        let reader = tracked
-            .readable(options)
-            .await
-            .and_then(|()| self.look(Access::Read(&range), Some(after), |store| store.follow_after(after)));
+        let reader = tracked.readable(options).await.and_then(|()| {
+            tracked.look(Access::Read(&range), Some(after), |store| store.follow_after(after))
+        });
         Ok(Changes { reader: tracked.finish_with(reader)?, range })
     }
 
@@ -180,13 +178,18 @@ impl Session {
     pub async fn history(&self, key: &[u8], query: HistoryQuery, options: ReadOptions) -> Result<KeyHistory> {
         let mut tracked = self.track("history", Kind::Read, Some(key));
         let history = match tracked.readable(options).await {
-            Ok(()) => self.read_history(key, query).await,
+            Ok(()) => self.read_history(&mut tracked, key, query).await,
             Err(error) => Err(error),
         };
         tracked.finish_with(history)
     }
 
-    async fn read_history(&self, key: &[u8], query: HistoryQuery) -> Result<KeyHistory> {
+    async fn read_history(
+        &self,
+        tracked: &mut Tracked<&Self>,
+        key: &[u8],
+        query: HistoryQuery,
+    ) -> Result<KeyHistory> {
         self.metrics().counts.ranges.inc();
         let HistoryQuery { mut before, limit } = query;
         let (limit, mut bytes) = (limit.max(1), 0);
@@ -195,7 +198,7 @@ impl Session {
             let step =
                 PageLimit { rows: HISTORY_STEP.rows.min(limit - history.versions.len()), ..HISTORY_STEP };
             let page =
-                self.look(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
+                tracked.look(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
             let size = |version: &KeyVersion| version.kv.as_ref().map_or(0, |kv| kv.value.len());
             bytes += page.versions.iter().map(size).sum::<usize>();
             before = page.versions.last().map(|last| last.revision);
@@ -219,9 +222,9 @@ impl Session {
     /// if the node is in alarm, because its data may not even be readable, and if the caller may
     /// not read all keys.
     pub fn first_keys(&self, limit: usize) -> Result<Vec<Bytes>> {
-        let Ok(node) = self.authorize(Access::Read(&KeyRange::default())) else { return Ok(Vec::new()) };
+        let node = self.node();
         // The store takes 0 as no limit.
-        if limit == 0 || node.health.is_in_alarm() {
+        if limit == 0 || node.health.is_in_alarm() || !self.may(Access::Read(&KeyRange::default())) {
             return Ok(Vec::new());
         }
         let all = RangeQuery { limit, keys_only: true, ..RangeQuery::default() };

@@ -98,7 +98,7 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<(Revision, Option<LeaseState>)> {
-        let node = self.authorize(Access::Login)?;
+        let node = self.authorize("lease-get", Access::Login)?;
         let clock_ms = node.reads.lease_clock_ms(timeout).await?;
         let store = &node.store;
         let revision = store.revision();
@@ -109,7 +109,7 @@ impl Session {
 
     /// The states of these leases, without their keys. Leases that have ended are left out.
     pub async fn lease_states(&self, ids: Vec<i64>, timeout: Duration) -> Result<Vec<(i64, LeaseState)>> {
-        let node = self.authorize(Access::Login)?;
+        let node = self.authorize("lease-list", Access::Login)?;
         let clock_ms = node.reads.lease_clock_ms(timeout).await?;
         let state = |id| Some((id, LeaseState::at(clock_ms, &node.store.lease(id)?)));
         Ok(ids.into_iter().filter_map(state).collect())
@@ -119,7 +119,7 @@ impl Session {
     async fn keys_of_lease(&self, id: i64, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut keys: Vec<Bytes> = Vec::new();
         loop {
-            let some = self.authorize(Access::Login)?.store.lease_keys(id, keys.last(), AT_ONCE);
+            let some = self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), AT_ONCE);
             self.may_read_each(&some)?;
             let are_last = some.len() < AT_ONCE;
             keys.extend(some);
@@ -131,17 +131,17 @@ impl Session {
     }
 
     fn may_read_each(&self, keys: &[Bytes]) -> Result<()> {
-        if self.authorize(Access::Read(&KeyRange::default())).is_ok() {
+        if self.may(Access::Read(&KeyRange::default())) {
             return Ok(());
         }
-        keys.iter().try_for_each(|key| self.authorize_for("lease-get", Access::ReadKey(key)).map(drop))
+        keys.iter().try_for_each(|key| self.authorize("lease-get", Access::ReadKey(key)).map(drop))
     }
 
     /// Returns the ids of all leases, in the order in which they end, and the revision.
     pub async fn leases(&self, pace: &impl Pace, options: ReadOptions) -> Result<(Revision, Vec<i64>)> {
         self.readable(options).await?;
-        let store = &self.authorize(Access::Login)?.store;
-        let sees_all = self.authorize(Access::Read(&KeyRange::default())).is_ok();
+        let store = &self.authorize("lease-list", Access::Login)?.store;
+        let sees_all = self.may(Access::Read(&KeyRange::default()));
         let revision = store.revision();
         let (mut ids, mut last) = (Vec::new(), None);
         loop {

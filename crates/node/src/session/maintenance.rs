@@ -85,7 +85,7 @@ impl Session {
     /// Shrinks this node's table file to the size of its contents. The node also does this by
     /// itself after large deletions.
     pub async fn shrink(&self) -> Result<()> {
-        let node = self.authorize(Access::Root)?;
+        let node = self.authorize("defragment", Access::Root)?;
         let _running = Pending::new(&node.metrics.counts.defrags_running);
         node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
     }
@@ -125,8 +125,8 @@ impl Session {
     /// Hands the leadership to another voter and returns the new leader. `None`: to the first voter
     /// that answers. Works only on the leader.
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
-        self.authorize_for("leader-move", Access::Root)?;
         let mut tracked = self.track_long("leader-move", Kind::Write);
+        tracked.authorize(Access::Root)?;
         let moved = async { self.require_running()?.leader_transfer.move_leader(to, timeout).await }.await;
         let moved = tracked.finish_with(moved);
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
@@ -137,9 +137,7 @@ impl Session {
     /// Adds, removes, promotes or moves a member. Any node can do this through the leader.
     pub async fn change_members(&self, change: MemberChange, timeout: Duration) -> Result<MembersChanged> {
         let mut tracked = self.track_members(&change);
-        if let Err(denied) = self.require_root() {
-            return tracked.finish_with(Err(denied));
-        }
+        tracked.authorize(Access::Root)?;
         let what = format!("members: {change:?}");
         let changed = async { self.require_running()?.members.change(change, timeout).await }.await;
         self.note(what, &changed);
@@ -155,7 +153,7 @@ impl Session {
     /// Returns a hash over the whole state and the last applied entry. All replicas have the same
     /// hash at the same entry.
     pub async fn state_hash(&self) -> Result<(Option<LogId>, [u8; 32])> {
-        let node = self.authorize(Access::Root)?;
+        let node = self.authorize("hash", Access::Root)?;
         let store = node.store.clone();
         let hashed = node.world.workers.run("state-hash", move || store.state_hash()).await;
         hashed.and_then(|hashed| hashed).map_err(|error| Error::Failed { why: error.to_string() })
@@ -163,7 +161,7 @@ impl Session {
 
     /// Returns a hash over the keys at a revision, which is the same on every replica.
     pub async fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash> {
-        let node = self.authorize(Access::Root)?;
+        let node = self.authorize("hash", Access::Root)?;
         let store = node.store.clone();
         let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
         hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| error.at(at))

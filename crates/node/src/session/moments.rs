@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, Store, Times};
+use bellwether_store::{Access, NoRevision, Store, Times};
 
 use super::{ReadOptions, Session};
+
+/// A time may be this far ahead of the node's clock, because it may come from another clock.
+const CLOCKS_DIFFER_MS: u64 = 5000;
 
 /// The part of the history that a node can read, as of its newest revision.
 pub struct Timeline<'a> {
@@ -26,7 +29,7 @@ impl Session {
     /// last revision for the state at all later times.
     pub async fn timeline(&self, timeout: Duration) -> Result<Timeline<'_>> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let node = self.authorize(Access::Login)?;
+        let node = self.authorize("revision", Access::Login)?;
         let (newest, compacted) = node.store.revisions();
         Ok(Timeline {
             store: &node.store,
@@ -38,35 +41,40 @@ impl Session {
 }
 
 impl Timeline<'_> {
-    /// The earliest and the latest revision that the store may have had at this time. `None` if the time is
-    /// before [`Timeline::oldest_time`].
-    pub fn revisions_at(&self, time_ms: u64) -> Option<(Revision, Revision)> {
-        let latest = self.newest_until(time_ms);
-        self.store.time_of(latest).filter(|_| latest >= self.oldest)?;
+    /// The earliest and the latest revision that the store may have had at this time.
+    pub fn locate(&self, time_ms: u64) -> Result<(Revision, Revision), NoRevision> {
+        let readable = (self.oldest, self.newest);
+        let at =
+            |time_ms| self.store.with_times(|times| times.revision_at(time_ms, readable, self.credible_ms()));
+        let latest = at(time_ms)?;
 
         // The first revision of each recorded time was made at exactly that time, and the others a little later.
         let precision_ms = Times::precision_ms(self.now_ms.saturating_sub(time_ms));
-        let certain = self.newest_until(time_ms.saturating_sub(precision_ms));
-        Some((latest.min(certain + 1), latest))
+        let certain = match at(time_ms.saturating_sub(precision_ms)) {
+            Ok(revision) | Err(NoRevision::Ambiguous(revision, _)) => revision + 1,
+            Err(NoRevision::TooOld) => self.oldest_time().map_or(self.oldest, |(revision, _)| revision),
+        };
+        Ok((latest.min(certain), latest))
+    }
+
+    /// Like [`Timeline::locate`], without the reason for a missing result.
+    pub fn revisions_at(&self, time_ms: u64) -> Option<(Revision, Revision)> {
+        self.locate(time_ms).ok()
+    }
+
+    /// Whether this time has not come yet, even on another good clock.
+    pub fn is_future(&self, time_ms: u64) -> bool {
+        time_ms > self.credible_ms()
     }
 
     /// The oldest readable revision whose time is known, and that time.
     pub fn oldest_time(&self) -> Option<(Revision, u64)> {
-        let revision = self.last_while(|time_ms| time_ms.is_none()) + 1;
-        Some((revision, self.store.time_of(revision)?))
+        self.store
+            .with_times(|times| times.first_from(self.oldest))
+            .filter(|(first, _)| *first <= self.newest)
     }
 
-    fn newest_until(&self, until_ms: u64) -> Revision {
-        self.last_while(|time_ms| time_ms.is_none_or(|time_ms| time_ms <= until_ms))
-    }
-
-    /// Searches for the last revision whose time satisfies `holds`. Without one, returns `oldest - 1`.
-    fn last_while(&self, holds: impl Fn(Option<u64>) -> bool) -> Revision {
-        let (mut good, mut bad) = (self.oldest - 1, self.newest + 1);
-        while good + 1 < bad {
-            let middle = good.midpoint(bad);
-            if holds(self.store.time_of(middle)) { good = middle } else { bad = middle }
-        }
-        good
+    fn credible_ms(&self) -> u64 {
+        self.now_ms + CLOCKS_DIFFER_MS
     }
 }

@@ -4,6 +4,7 @@
 use bellwether_base::error::Result;
 use bellwether_base::types::MemberName;
 use bellwether_raft::events;
+use bellwether_store::Access;
 
 use super::{Session, Status};
 
@@ -32,7 +33,7 @@ pub struct Event {
 impl Session {
     /// Returns the node's present state. With authentication on, the caller must have logged in.
     pub fn observe(&self) -> Result<Observation> {
-        self.require_login()?;
+        self.authorize("events", Access::Login)?;
         let view = self.running().map(|running| running.consensus.view());
         Ok(Observation { status: self.status(), view, log: self.node().log.tail(LOG_TAIL) })
     }

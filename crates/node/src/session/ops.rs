@@ -12,9 +12,9 @@ use bellwether_base::types::Revision;
 
 pub use bellwether_store::{
     AlarmSet, BACKUP_VERSION, Change, Deleted, Done, Granted, HistoryPage, HistoryReader, HistoryRow,
-    Incremented, KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, PutDone, RaisedAlarm,
-    RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds, Sort, SortBy, StoreStats, TxnDone,
-    TxnReply,
+    Incremented, KeyHistory, KeyRange, KeyValue, KeyVersion, NoRevision, Pace, PageLimit, PutDone,
+    RaisedAlarm, RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds, Sort, SortBy, StoreStats,
+    TxnDone, TxnReply,
 };
 
 #[derive(Clone, Debug)]

@@ -7,7 +7,6 @@ use std::borrow::Borrow;
 
 use tokio::time::Instant;
 
-use crate::Shared;
 use crate::requests::{Busiest, Excerpt, Finished, Kind, Outcome, Request, Subject, is_denial, operation_of};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{self, command::Op, txn_op};
@@ -18,15 +17,18 @@ use super::{Caller, ReadOptions, Session};
 
 /// A request under way. `S` is a session, or a reference to one.
 pub(super) struct Tracked<S: Borrow<Session>> {
-    session: S,
+    pub session: S,
     pub request: Request,
     /// The outcome to report when this is dropped. `None` once the request is reported.
     on_drop: Option<Outcome<'static>>,
 }
 
 impl<S: Borrow<Session>> Tracked<S> {
+    /// Reports the request, unless a denial has ended it before.
     pub fn finish(&mut self, outcome: Outcome<'_>) {
-        self.on_drop = None;
+        if self.on_drop.take().is_none() {
+            return;
+        }
         let session: &Session = self.session.borrow();
         let user = session.caller().user_name();
         let address = session.remote.as_ref().map(|remote| remote.address);
@@ -70,7 +72,7 @@ impl Session {
     /// Returns the busiest clients and key prefixes of this node in the last ten seconds. Only the role `root` may do
     /// this, because they name other users and their keys.
     pub fn busiest(&self) -> Result<Busiest> {
-        Ok(self.authorize(Access::Root)?.requests.busiest())
+        Ok(self.authorize("top", Access::Root)?.requests.busiest())
     }
 
     /// Returns the number of audit records that this node has dropped since its start.
@@ -140,18 +142,6 @@ impl Session {
         });
         let mut tracked = claimed.track_long("login", Kind::Access);
         tracked.finish_with(check.await)
-    }
-
-    /// Like [`Session::authorize`], for an operation that is reported only if it is denied.
-    pub(super) fn authorize_for(&self, operation: &'static str, access: Access<'_>) -> Result<&Shared> {
-        self.authorize(access).inspect_err(|error| {
-            let key = match access {
-                Access::Read(range) | Access::Write(range) => Some(start_of(range)),
-                Access::ReadKey(key) | Access::WriteKey(key) => Some(key),
-                Access::Open | Access::Login | Access::Root => None,
-            };
-            self.track(operation, Kind::Read, key).finish(Outcome::Failed(error));
-        })
     }
 }
 

@@ -8,6 +8,9 @@
 //! the target and 2 at `since`. If it still has that 2, it gets 1 again. If somebody has stored 3 meanwhile, it
 //! stays and is reported as a conflict. If it has 1 already, an earlier attempt has done the work. So a part can be
 //! repeated after an unknown outcome.
+//!
+//! The places in the queues of locks and elections are no part of a difference. They say who works now, and neither a
+//! holder nor a client that has left would know what a revert did to them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,11 +19,11 @@ use bytes::Bytes;
 
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::Access;
+use bellwether_store::{Access, queue_of};
 
 use super::ops::{
-    Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, RangeRead, Txn, TxnDone, TxnOp,
-    TxnReply, With,
+    Compare, Comparison, Delete, KeyRange, KeyValue, Pace, PageLimit, Put, RangeQuery, RangeRead, Txn,
+    TxnDone, TxnOp, TxnReply, With,
 };
 use super::{ReadOptions, Session, WriteOptions, Written};
 
@@ -87,8 +90,8 @@ impl Session {
         let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
         let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
         let since = since.unwrap_or(newer.revision());
-        let older =
-            self.look(Access::Read(&range), Some(target), |store| store.begin_range(all(Some(target))))?;
+        let store = &self.authorize("revert", Access::Read(&range))?.store;
+        let older = store.begin_range(all(Some(target))).map_err(|error| error.at(Some(target)))?;
         if target > since {
             return Err(Error::Invalid(format!("since must not be before the revision {target}")));
         }
@@ -103,7 +106,8 @@ impl Session {
             let size = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.value.len());
             // The transaction has each key twice, in the condition and in the write.
             let written_bytes = 2 * key.len() + size(&at_target);
-            let differs = !is_same(at_target.as_ref(), at_since.as_ref());
+            let is_place = at_target.iter().chain(&at_since).any(|kv| queue_of(&key, kv.lease).is_some());
+            let differs = !is_place && !is_same(at_target.as_ref(), at_since.as_ref());
 
             let is_full =
                 part.differences.len() == PART_KEYS || (bytes > 0 && bytes + written_bytes > PART_BYTES);
@@ -141,7 +145,8 @@ impl Session {
         for _ in 0..ATTEMPTS {
             let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
             // A caller who may write only some of the keys is refused before the first part, not halfway.
-            self.authorize(Access::Write(&query.range))?;
+            self.authorize("revert", Access::Write(&query.range))?;
+            self.mark_deleted_again(&mut part)?;
             let success: Vec<TxnOp> = part.writes().map(|difference| difference.write()).collect();
             if success.is_empty() {
                 return Ok((part, self.revision()));
@@ -166,6 +171,24 @@ impl Session {
         })
     }
 
+    /// A key that was created and deleted after `since` is missing as it was then, so no condition can notice that.
+    /// Most often an earlier attempt has restored it, and a consumer has taken it.
+    fn mark_deleted_again(&self, part: &mut RevertPart) -> Result<()> {
+        let (since, newest) = (part.since, PageLimit { rows: 1, bytes: 0 });
+        for difference in part.writes().filter(|difference| difference.at_since.is_none()) {
+            let history = self.store().key_history(&difference.key, None, newest);
+            let last = history.map_err(|error| error.at(None))?.versions.pop();
+            if last.is_some_and(|last| last.revision > since && last.kv.is_none()) {
+                difference.action = RevertAction::Conflict;
+            }
+        }
+        // Compaction forgets deletions, so it must not have passed `since` meanwhile.
+        match self.store().revisions() {
+            (_, oldest) if oldest > since => Err(Error::Compacted { asked: since, oldest }),
+            _ => Ok(()),
+        }
+    }
+
     /// A key whose condition failed is a conflict, unless it is already as it shall be.
     async fn mark_conflicts(&self, part: &mut RevertPart, done: &TxnDone, timeout: Duration) -> Result<()> {
         // A follower may answer a forwarded write before it has applied it.
@@ -188,7 +211,8 @@ fn is_same(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
 
 impl RevertPart {
     fn writes(&mut self) -> impl Iterator<Item = &mut Difference> {
-        self.differences.iter_mut().filter(|difference| difference.action != RevertAction::LeaseGone)
+        let stays = |action| matches!(action, RevertAction::LeaseGone | RevertAction::Conflict);
+        self.differences.iter_mut().filter(move |difference| !stays(difference.action))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::requests::Kind;
+use crate::requests::{Kind, Outcome};
 use bellwether_base::env::random;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::change_users::Change;
@@ -32,16 +32,16 @@ impl Session {
     /// Returns all users and roles. Only the role `root` may do this.
     pub async fn users(&self, options: ReadOptions) -> Result<Users> {
         self.readable(options).await?;
-        Ok(self.authorize(Access::Root)?.store.users())
+        Ok(self.authorize("user-list", Access::Root)?.store.users())
     }
 
     /// Returns the roles of a user. Users may ask for their own roles, `root` for all.
     pub async fn roles_of(&self, name: &str, options: ReadOptions) -> Result<Vec<String>> {
         self.readable(options).await?;
         if self.caller().user_name() != Some(name) {
-            self.authorize_for("user-get", Access::Root)?;
+            self.authorize("user-get", Access::Root)?;
         }
-        let users = self.authorize(Access::Login)?.store.users();
+        let users = self.authorize("user-get", Access::Login)?.store.users();
         Ok(users.user(name).ok_or(Unauthorized::UserNotFound)?.roles.clone())
     }
 
@@ -49,10 +49,10 @@ impl Session {
     /// all.
     pub async fn permissions_of(&self, role: &str, options: ReadOptions) -> Result<Vec<Permission>> {
         self.readable(options).await?;
-        let users = self.authorize(Access::Login)?.store.users();
+        let users = self.authorize("role-get", Access::Login)?.store.users();
         let own = self.caller().user_name().and_then(|name| users.user(name));
         if !own.is_some_and(|user| user.roles.iter().any(|own| own == role)) {
-            self.authorize_for("role-get", Access::Root)?;
+            self.authorize("role-get", Access::Root)?;
         }
         let known = users.role(role).ok_or(Unauthorized::RoleNotFound)?;
         if role == ROOT {
@@ -81,8 +81,11 @@ impl Session {
 
         // Hashing is slow by design, so a caller without the permission must not cause it.
         let command = Command { caller: self.caller().to_log(), ..op(change.clone()).into() };
-        if let Err(error) = self.admit(&command, options.timeout).await {
-            return self.track_command(&command, Kind::Write).finish_with(Err(error));
+        if !self.may(Access::Root) {
+            let mut tracked = self.track_command(&command, Kind::Read);
+            tracked.admit(&command, options.timeout).await?;
+            // The caller has just got the role. A permitted read has no record, so only the write will have one.
+            tracked.finish(Outcome::Done);
         }
 
         let hash = self.node().world.workers.run("password", move || hash_of(&password)).await;

@@ -124,6 +124,6 @@ fn logged_in_now(session: &Session) -> Session {
 fn allowed_at(session: &Session, range: &KeyRange) -> Result<u64> {
     // Read the counter before the check: a change during the check is then noticed next time.
     let auth_revision = session.store().auth_revision();
-    session.authorize_for("watch", Access::Read(range))?;
+    session.authorize("watch", Access::Read(range))?;
     Ok(auth_revision)
 }

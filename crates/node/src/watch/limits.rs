@@ -66,4 +66,10 @@ impl Limits {
             progress_interval,
         }
     }
+
+    /// The limits for those who wait in a queue. Each is a long call with two watches, so the limit of long calls
+    /// bounds them.
+    pub fn for_contenders(&self) -> Self {
+        Self { streams: usize::MAX, watches: usize::MAX, key_bytes: usize::MAX, ..self.clone() }
+    }
 }

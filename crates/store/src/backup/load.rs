@@ -18,6 +18,7 @@ use crate::part::{Filling, Part};
 use crate::row::{Row, RowId};
 use crate::sweep::Sweep;
 use crate::table::{Meta, Table, Writer, invalid};
+use crate::times::Moment;
 use crate::types::{AppliedMembership, AppliedState, Lease};
 use crate::users::{ROOT, Users};
 use bellwether_base::env::workers::Workers;
@@ -244,6 +245,22 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
+        self.restore_at(None, disk, workers, membership, ahead)
+    }
+
+    /// Like [`BackupFile::restore`]. If the restore makes a revision of its own, that revision gets this time, so
+    /// that it can be found by any time before the first write.
+    pub fn restore_at(
+        &self,
+        time_ms: Option<u64>,
+        disk: &Arc<dyn Disk>,
+        workers: &Workers,
+        membership: Bytes,
+        ahead: Revision,
+    ) -> io::Result<Restored>
+    where
+        R: Sync,
+    {
         let table = Table::in_empty(disk, 0)?;
         let read = |write: &mut dyn FnMut(Part) -> io::Result<()>| {
             let (mut index, mut part) = (Unordered::default(), Part::default());
@@ -279,6 +296,12 @@ impl<R: ReadAt> BackupFile<R> {
         }
         table.write(|writer| {
             self.leases(writer)?;
+            if let Some(time_ms) = time_ms.filter(|_| ahead > 0) {
+                writer.put_moment(
+                    begins_at,
+                    Some(Moment { revision: begins_at, time_ms, ..Moment::default() }),
+                )?;
+            }
             Ok((meta, ()))
         })?;
         table.publish()?;

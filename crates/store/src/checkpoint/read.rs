@@ -22,7 +22,7 @@ pub struct Checkpoint {
     header: Header,
     keys: Unordered,
     /// The keys that have a lease.
-    leases: Vec<(Key, i64)>,
+    leases: Vec<(Key, i64, u64)>,
 }
 
 /// Reads the checkpoint, or returns `None` if there is no file.
@@ -65,7 +65,7 @@ impl Checkpoint {
                 return Err(invalid("a key of the checkpoint is out of place"));
             }
             if lease != 0 {
-                self.leases.push((key.clone(), lease));
+                self.leases.push((key.clone(), lease, history.latest().create_revision));
             }
             versions += 1 + history.older().count() as u64;
             self.keys.push(key, history);
@@ -79,8 +79,8 @@ impl Checkpoint {
         self.check_place(view)?;
         self.sweep(view)?;
         let mut leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
-        for (key, lease) in &self.leases {
-            leases.attach(key, *lease);
+        for (key, lease, created) in &self.leases {
+            leases.attach(key, *lease, *created);
         }
         let state = StoreState::continued(view.clone(), self.keys, leases, self.header.revision, workers)?;
         // Each version is a row of the table. So nearly every error on the way leads to different

@@ -12,6 +12,7 @@ mod key_history;
 mod marks;
 mod model;
 mod properties;
+mod queues;
 mod rebuild;
 mod snapshots;
 mod transactions;

@@ -14,7 +14,7 @@ mod rights;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
@@ -58,8 +58,26 @@ impl Eq for Users {}
 
 impl Users {
     pub(super) fn of(all: log::Users) -> Self {
-        let rights = all.users.iter().map(|user| (user.name.clone(), Rights::of(user, &all.roles)));
-        let rights = rights.collect();
+        Self::default().changed_to(all)
+    }
+
+    /// Computing rights takes as long as sorting all permissions of a user, and apply waits for it. So it is done only
+    /// for roles that have changed, and only once for all users with the same roles.
+    fn changed_to(&self, all: log::Users) -> Self {
+        let changed = all.roles.iter().filter(|role| self.role(&role.name) != Some(role));
+        let deleted = self.roles().iter().filter(|role| role_place(&all.roles, &role.name).is_err());
+        let changed: BTreeSet<&String> = changed.chain(deleted).map(|role| &role.name).collect();
+
+        let unaffected = self.users().iter().filter(|user| !user.roles.iter().any(|it| changed.contains(it)));
+        let known = |user: &User| self.0.as_ref()?.rights.get(&user.name).cloned();
+        let mut by_roles: BTreeMap<&[String], Rights> =
+            unaffected.filter_map(|user| Some((&user.roles[..], known(user)?))).collect();
+
+        let mut rights = BTreeMap::new();
+        for user in &all.users {
+            let shared = by_roles.entry(&user.roles).or_insert_with(|| Rights::of(user, &all.roles));
+            rights.insert(user.name.clone(), Rights { since: user.since, ..shared.clone() });
+        }
         Self(Some(Arc::new(Known { all, rights })))
     }
 
@@ -112,7 +130,7 @@ impl Users {
         if Edit(&mut all).change(change)? {
             all.revision += 1;
         }
-        *self = Self::of(all);
+        *self = self.changed_to(all);
         Ok(())
     }
 }

@@ -1,31 +1,35 @@
 //! Computes which keys a user may read and write.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::ROOT;
+use super::{ROOT, role_place};
 use crate::types::KeyRange;
 use bellwether_base::proto::log::permission::Kind;
 use bellwether_base::proto::log::{Permission, Role, User};
 
-/// The permissions of all roles of a user, combined.
+/// The permissions of all roles of a user, combined. Clones share the spans.
+#[derive(Clone)]
 pub struct Rights {
     /// True if the user has all permissions, regardless of `read` and `write`.
     pub is_root: bool,
     /// Logins from before this revision of the users are invalid.
     pub since: u64,
-    pub read: Spans,
-    pub write: Spans,
+    pub read: Arc<Spans>,
+    pub write: Arc<Spans>,
 }
 
 impl Rights {
+    /// `roles` are all roles, in the order of their names.
     pub fn of(user: &User, roles: &[Role]) -> Self {
-        let has = |name: &str| user.roles.iter().any(|role| role == name);
-        let granted: Vec<_> =
-            roles.iter().filter(|role| has(&role.name)).flat_map(|role| &role.permissions).collect();
+        let own = user.roles.iter().filter_map(|name| roles.get(role_place(roles, name).ok()?));
+        let granted: Vec<_> = own.flat_map(|role| &role.permissions).collect();
         let spans = |other: Kind| {
-            Spans::of(granted.iter().filter(|it| it.kind() != other).map(|it| Span::of(&range(it))))
+            Arc::new(Spans::of(granted.iter().filter(|it| it.kind() != other).map(|it| Span::of(&range(it)))))
         };
-        Self { is_root: has(ROOT), since: user.since, read: spans(Kind::Write), write: spans(Kind::Read) }
+        let is_root = user.roles.iter().any(|role| role == ROOT);
+        Self { is_root, since: user.since, read: spans(Kind::Write), write: spans(Kind::Read) }
     }
 }
 

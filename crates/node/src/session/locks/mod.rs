@@ -17,6 +17,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::watch::limits::RETRY_AFTER;
+use crate::watch::{Hub, RefusedWatch, Subject, WatchSpec, WatchStream};
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
 use bellwether_store::{Access, Store};
@@ -205,11 +208,18 @@ impl Session {
         let options =
             ReadOptions { consistency: Consistency::Local, min_revision, timeout, awaits_leader: false };
         self.readable(options).await?;
-        let node = self.authorize(Access::Read(&line.range()))?;
+        let node = self.authorize("watch", Access::Read(&line.range()))?;
         while let Some(before) = line.before(&node.store, place.created).map_err(|error| error.at(None))? {
-            let changed = node.reads.look_until(|store| change(store, &before, place)).await?;
-            let place_is_lost = changed.map_err(|error| error.at(None))?;
-            if place_is_lost {
+            // Watch first, then look: otherwise a deletion in between would wake nobody.
+            let mut deletions = deletions_of(&node.contenders, [&before.key, &place.key])?;
+            let exists = |key, created| is_there(&node.store, key, created).map_err(|error| error.at(None));
+            if exists(&before.key, before.create_revision)? && exists(&place.key, place.created)? {
+                deletions
+                    .next()
+                    .await
+                    .map_err(|_| node.health.require_sound().err().unwrap_or(Error::Stopping))?;
+            }
+            if !exists(&place.key, place.created)? || is_planted(Bug::WaiterJumpsTheQueue) {
                 break;
             }
         }
@@ -219,7 +229,7 @@ impl Session {
     /// Whether the contender's key still exists. The key is deleted when its lease ends.
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let store = &self.authorize(Access::ReadKey(&place.key))?.store;
+        let store = &self.authorize("get", Access::ReadKey(&place.key))?.store;
         is_there(store, &place.key, place.created).map_err(|error| error.at(None))
     }
 
@@ -277,9 +287,9 @@ impl Session {
     /// Returns the holder of the lock, or the leader of the election, if there is one, and the
     /// number of all contenders.
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
-        self.readable(ReadOptions::newest(false, timeout)).await?;
+        self.readable(ReadOptions::newest(is_planted(Bug::ElectionReadLocally), timeout)).await?;
         let line = Queue::of(name);
-        let head = line.head(&self.authorize_for("range", Access::Read(&line.range()))?.store);
+        let head = line.head(&self.authorize("range", Access::Read(&line.range()))?.store);
         head.map_err(|error| error.at(None))
     }
 
@@ -297,9 +307,9 @@ impl Session {
     /// Waits until the election has a leader.
     pub async fn next_leader(&self, name: &[u8]) -> Result<LeaderSeen> {
         let line = Queue::of(name);
-        let node = self.authorize_for("watch", Access::Read(&line.range()))?;
+        let node = self.authorize("watch", Access::Read(&line.range()))?;
         let seen = node.reads.look_until(|store| line.leads(store)).await?;
-        self.authorize(Access::Read(&line.range()))?;
+        self.authorize("watch", Access::Read(&line.range()))?;
         seen.map_err(|error| error.at(None))
     }
 
@@ -308,8 +318,9 @@ impl Session {
     /// [`Session::next_leader`] finds the present leader and value.
     pub async fn next_value(&self, seen: &mut LeaderSeen) -> Result<Option<KeyValue>> {
         let key = seen.leader.key.clone();
-        let next = self.authorize(Access::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
-        self.authorize(Access::ReadKey(&key))?;
+        let next =
+            self.authorize("watch", Access::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
+        self.authorize("watch", Access::ReadKey(&key))?;
         next.map_err(|error| error.at(None))
     }
 }
@@ -318,18 +329,16 @@ fn is_there(store: &Store, key: &[u8], created: Revision) -> Result<bool, ReadEr
     Ok(store.get(key, None)?.is_some_and(|now| now.create_revision == created))
 }
 
-/// The event that a contender waits for. `true`: its own place is lost. `false`: the contender
-/// before it is gone.
-fn change(store: &Store, before: &KeyValue, place: &Place) -> Option<Result<bool, ReadError>> {
-    match is_there(store, &before.key, before.create_revision) {
-        Ok(false) => Some(Ok(false)),
-        Ok(true) => match is_there(store, &place.key, place.created) {
-            Ok(true) => None,
-            Ok(false) => Some(Ok(true)),
-            Err(error) => Some(Err(error)),
-        },
-        Err(error) => Some(Err(error)),
+/// A stream that has a message as soon as one of these keys may have been deleted.
+fn deletions_of(hub: &Hub, keys: [&Bytes; 2]) -> Result<WatchStream> {
+    let refused = |why: RefusedWatch| Error::Overloaded { why: why.to_string(), retry_after: RETRY_AFTER };
+    let mut stream = hub.open_stream().map_err(refused)?;
+    for key in keys {
+        let subject =
+            Subject { range: KeyRange::One(key.clone()), puts: false, deletes: true, previous: false };
+        stream.create(WatchSpec { id: None, subject, start: None, progress: false }).map_err(refused)?;
     }
+    Ok(stream)
 }
 
 /// `None`: there is no change of the leader's key yet.

@@ -1,0 +1,97 @@
+//! The places in the queues of locks and elections, by age.
+//!
+//! A contender's key is `name/lease`, with its own lease in hexadecimal. It asks for the oldest key with the prefix
+//! `name/`, and for the one directly before its own. The index of keys can only answer that by sorting the whole
+//! queue, so 3,000 contenders would read nine million rows. This index answers from the ends.
+//!
+//! It is only a shortcut. It is derived from the keys, and a query that it cannot answer exactly takes the usual way.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::types::{KeyRange, RangeQuery, RevisionBounds, SortBy};
+use bellwether_base::types::Revision;
+
+/// Clients ask for one contender. With a high limit, there is little to save.
+const MAX_LIMIT: usize = 16;
+
+/// The prefix of the queue in which a key with this lease is a place: `jobs/` for `jobs/7fa` with the lease 0x7fa.
+pub fn queue_of(key: &[u8], lease: i64) -> Option<&[u8]> {
+    if lease == 0 {
+        return None;
+    }
+    let (prefix, last) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
+    let named = i64::from_str_radix(std::str::from_utf8(last).ok()?, 16).ok()?;
+    (named == lease).then_some(prefix)
+}
+
+/// The places of one queue, each with its create revision.
+type Places = BTreeSet<(Revision, Bytes)>;
+
+#[derive(Default)]
+pub(super) struct Queues {
+    /// No queue is empty.
+    by_prefix: BTreeMap<Bytes, Places>,
+    created: BTreeMap<Bytes, Revision>,
+}
+
+impl Queues {
+    /// Notes that a key, which was created at this revision, has got this lease.
+    pub fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
+        let Some(prefix) = queue_of(key, lease) else { return };
+        let key = Bytes::copy_from_slice(key);
+        self.by_prefix.entry(key.slice(..prefix.len())).or_default().insert((created, key.clone()));
+        let known = self.created.insert(key, created);
+        debug_assert!(known.is_none(), "a key leaves its lease before it gets another one");
+    }
+
+    /// Notes that a key no longer has this lease.
+    pub fn remove(&mut self, key: &[u8], lease: i64) {
+        let Some(prefix) = queue_of(key, lease) else { return };
+        let (key, created) = self.created.remove_entry(key).expect("it was added with this lease");
+        let places = self.by_prefix.get_mut(prefix).expect("each place is in its queue");
+        places.remove(&(created, key));
+        if places.is_empty() {
+            self.by_prefix.remove(prefix);
+        }
+    }
+
+    /// A few keys, in their order, among which are the rows of this query and the first row that its limit leaves
+    /// out. `live` is the number of keys in its range. `None`: all of them must be searched.
+    pub fn candidates(&self, query: &RangeQuery, live: usize) -> Option<Vec<&Bytes>> {
+        let sort = query.sort.filter(|sort| sort.by == SortBy::CreateRevision && !sort.after_limit)?;
+        let RevisionBounds { min_mod: 0, max_mod: 0, min_create, max_create } = query.bounds else {
+            return None;
+        };
+        let KeyRange::Between(prefix, end) = &query.range else { return None };
+        // If the numbers differ, the range has other keys, too, such as the places of the lock `name/part`.
+        let places = self.by_prefix.get(prefix).filter(|places| places.len() == live)?;
+        let is_whole_queue = KeyRange::end_of_prefix(prefix).as_ref() == Some(end);
+        let above = if max_create == 0 { Revision::MAX } else { max_create.saturating_add(1) };
+        if !is_whole_queue
+            || query.count_only
+            || !(1..=MAX_LIMIT).contains(&query.limit)
+            || min_create > above
+        {
+            return None;
+        }
+
+        let within = places.range((min_create, Bytes::new())..(above, Bytes::new()));
+        let mut keys = match sort.descending {
+            true => first(within.rev(), query.limit + 1),
+            false => first(within, query.limit + 1),
+        };
+        keys.sort_unstable();
+        Some(keys)
+    }
+}
+
+/// The keys of the first `count` places, and of those that are as old as the last of them: one transaction can create
+/// several, and then the order of their keys decides.
+fn first<'a>(mut places: impl Iterator<Item = &'a (Revision, Bytes)>, count: usize) -> Vec<&'a Bytes> {
+    let mut taken: Vec<_> = places.by_ref().take(count).collect();
+    let last = taken.last().map(|(created, _)| *created);
+    taken.extend(places.take_while(|(created, _)| Some(*created) == last));
+    taken.into_iter().map(|(_, key)| key).collect()
+}
