@@ -160,8 +160,6 @@ fn in_zone(
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     /// In a zone that is two hours ahead, it is already February.
@@ -218,12 +216,5 @@ mod tests {
         }
         let at_a_node = At::parse("2026-01-31 12:00", DateTime::UNIX_EPOCH, None::<&Utc>);
         assert!(at_a_node.is_err_and(|why| why.contains("no zone")));
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_panics(text in "(2026-01-31[ T])?([0-9]{1,2}:[0-9]{2})?[-+:. 0-9a-zé@]{0,24}") {
-            let _ = parse(&text);
-        }
     }
 }

@@ -3,11 +3,14 @@
 
 use axum::body;
 
-use super::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, locks, memory, scrape, value};
+use crate::handlers::locks;
+use crate::handlers::observe::scrape;
+use crate::reply::{memory, value};
+use crate::request::body::BODY_TIMEOUT;
 use crate::routes::HTTP;
 use crate::routes::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use bellwether_api::limits::Limits;
-use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
 use bellwether_api::long_reads;
 use bellwether_node::Caller;
 use bellwether_node::config::Memory;
@@ -46,7 +49,7 @@ fn every_parameter() {
 /// The texts of all errors. They follow the error's code, as in `"not-found", "Not found"`, or are written as
 /// JSON.
 fn errors() -> Vec<String> {
-    let of_api = include_str!("error.rs").lines();
+    let of_api = include_str!("reply/error.rs").lines();
     let of_api = of_api.filter(|line| line.contains("new(") || line.contains("unavailable("));
     let of_api = of_api.filter_map(|line| Some(line.split_once("\", \"")?.1));
     let of_server = [
@@ -107,10 +110,10 @@ fn every_limit() {
     says(&["`wait", &format!("{} minutes", MAX_WAIT_MS / 60_000)]);
     says(&["A name has", &locks::MAX_NAME_BYTES.to_string()]);
     says(&["conditions and", &MAX_TXN_OPS.to_string()]);
-    says(&["A body must arrive", &seconds(super::body::BODY_TIMEOUT)]);
+    says(&["A body must arrive", &seconds(BODY_TIMEOUT)]);
     says(&["| first byte", &seconds(limits.first_byte_timeout)]);
     says(&["| request head, from", &seconds(limits.header_read_timeout)]);
-    says(&["| request body", &seconds(super::body::BODY_TIMEOUT)]);
+    says(&["| request body", &seconds(BODY_TIMEOUT)]);
     says(&["| whole request", &seconds(limits.request_life)]);
     says(&["| connection without", &seconds(limits.idle_timeout)]);
     says(&["| stopping", &seconds(limits.drain_timeout)]);

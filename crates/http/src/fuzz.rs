@@ -4,14 +4,13 @@ use axum::body::Body;
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
 use http_body_util::BodyExt;
 
-use super::query;
 use crate::Api;
+use crate::at::At;
+use crate::request::conditions;
+use crate::request::query::Query;
 use crate::routes::HTTP;
-use bellwether_api::admission::Admission;
 use bellwether_fuzz::{explore, text_of};
 use bellwether_node::testing::leading_node;
-use bellwether_node::{Caller, Node};
-use std::sync::Arc;
 
 const METHODS: [&str; 8] = ["GET", "PUT", "DELETE", "HEAD", "POST", "OPTIONS", "PATCH", "BREW"];
 const PATHS: &[&str] = &[
@@ -28,6 +27,10 @@ const PATHS: &[&str] = &[
     "/v1/locks/",
     "/v1/elections/",
     "/v1/state-hash",
+    "/v1/revision",
+    "/v1/revert",
+    "/v1/history/",
+    "/v1/increment/",
     "/livez",
     "/readyz",
     "/metrics",
@@ -71,6 +74,10 @@ const QUERIES: &[&str] = &[
     "ttl=",
     "wait=",
     "key=",
+    "at=",
+    "by=",
+    "cursor=",
+    "YQ.1.",
     "10000",
     "18446744073709551615",
     "-1",
@@ -128,7 +135,7 @@ fn http_requests_of_random_pieces_are_answered() {
     // The clock is paused and jumps ahead when all tasks wait, so waits of a request take no time.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
-    let app = runtime.block_on(async { api_of(&leading_node().await) });
+    let app = runtime.block_on(async { Api::of(&leading_node().await) });
     explore("http_requests_of_random_pieces", 128, |input| {
         let Some(request) = request(input) else { return };
         let told = format!("{request:?}");
@@ -145,22 +152,97 @@ fn http_requests_of_random_pieces_are_answered() {
     });
 }
 
-fn api_of(node: &Node) -> Api {
-    let admission = Arc::new(Admission::of(node));
-    Api::new(node.session(Caller::Anybody), admission, Default::default(), Arc::default(), Default::default())
-}
-
 fn is_json(headers: &http::HeaderMap) -> bool {
     headers.get("content-type").is_some_and(|kind| kind.to_str().is_ok_and(|kind| kind.contains("json")))
 }
 
+/// Each input selects up to this many pieces, so most texts have hundreds of characters.
+const LONG_PIECES: usize = 64;
+
 #[test]
 fn queries_of_random_pieces_are_parsed_or_refused() {
-    explore("queries_of_random_pieces", 64, |input| {
+    explore("queries_of_random_pieces", LONG_PIECES, |input| {
         let text = text_of(QUERIES, input);
-        for known in HTTP.iter().map(|surface| surface.query) {
-            let once = query::parse(Some(&text), known).ok();
-            assert_eq!(once, query::parse(Some(&text), known).ok());
+        for surface in HTTP {
+            drop(Query::parse(Some(&text), surface.query));
+            // A whole query is seldom valid, so each parameter also gets the text as its value.
+            for param in surface.query {
+                drop(Query::parse(Some(&format!("{}={}", param.name, text.replace('&', ""))), surface.query));
+            }
+        }
+    });
+}
+
+const TIMES: &[&str] = &[
+    "18446744073709551615s",
+    "18446744073709551614s",
+    "18446744073709551615",
+    "9223372036854775807",
+    "584554051223y",
+    "1000ms",
+    "1000000000ns",
+    "0.5s",
+    "1.999999999h",
+    "1s",
+    "1",
+    "0",
+    " ",
+    " ago",
+    "an ",
+    "M",
+    "µs",
+    "@",
+    "-",
+    "+",
+    "2026-01-31",
+    "9999-12-31",
+    "0000-01-01",
+    "+262142-12-31",
+    "yesterday",
+    "T",
+    "23:59",
+    ":60",
+    ".999999999",
+    "Z",
+    "+23:59",
+    "-23:59",
+    "İ",
+];
+
+#[test]
+fn times_of_random_pieces_are_read_back_or_refused() {
+    let now = "2026-01-31T23:00:00Z".parse().expect("a time");
+    let zone = chrono::FixedOffset::east_opt(-86_399);
+    explore("times_of_random_pieces", LONG_PIECES, |input| {
+        // A whole text is seldom valid, but its short parts often are.
+        for pieces in (1..=4).flat_map(|count| input.windows(count)).chain([input]) {
+            let text = text_of(TIMES, pieces);
+            if let Ok(At::Ago(ago)) = At::parse(&text, now, zone.as_ref()) {
+                let sent = At::Ago(ago).to_string();
+                assert_eq!(
+                    At::parse(&sent, now, zone.as_ref()),
+                    Ok(At::Ago(ago)),
+                    "{text} is sent as {sent}"
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn conditions_of_random_pieces_are_read_or_refused() {
+    let pieces =
+        [VALUES, &["18446744073709551615", "18446744073709551616", "\"7\"", "-gzip", "\\", "é"]].concat();
+    explore("conditions_of_random_pieces", LONG_PIECES, |input| {
+        for pieces_of_line in (1..=3).flat_map(|count| input.windows(count)).chain([input]) {
+            let text = text_of(&pieces, pieces_of_line);
+            let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) else { continue };
+            for name in [http::header::IF_MATCH, http::header::IF_NONE_MATCH] {
+                let headers = http::HeaderMap::from_iter([(name, value.clone())]);
+                assert!(!matches!(conditions::precondition(&headers), Ok(None)), "{text:?} is ignored");
+                let matches = conditions::is_unmodified(&headers, 7, None).unwrap_or(false);
+                assert!(!matches || text.contains(['7', '*']), "{text:?} is no tag of revision 7");
+            }
         }
     });
 }

@@ -8,19 +8,18 @@
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-use super::error::{ApiResult, Facts, Problem};
-use super::reply;
+use crate::reply::error::{ApiResult, Facts, Problem};
+use crate::request::{Idempotency, Request};
 use crate::routes::params::{Param, Takes};
 use crate::routes::schema::{self, JSON, Schema};
 use crate::routes::{HTTP, HttpSurface, LAB_PREFIX};
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
 use bellwether_api::terms::{Limit, Right};
-use bellwether_node::Session;
 
 const PROBLEM: &str = "application/problem+json";
 
-pub fn get(session: &Session) -> ApiResult {
-    Ok(reply::ok(session, &document(session.config().lab)))
+pub fn get(request: &Request<'_>) -> ApiResult {
+    Ok(request.reply(&document(request.session.config().lab)))
 }
 
 /// The whole description. The laboratory's requests are in it if they are served.
@@ -92,9 +91,19 @@ fn parameters(surface: &HttpSurface, schema: &Schema) -> Vec<Value> {
 }
 
 fn headers(surface: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static str)> {
-    let is_write = !surface.method.is_safe() && surface.terms.right == Right::Write;
-    let key = is_write.then_some(("Idempotency-Key", "a repetition with this key gets the first answer"));
-    schema.headers.iter().copied().chain(key).collect()
+    let supports = surface.route.contract().supports;
+    let supported = [
+        (supports.conditions, "If-Match", "the key must have this ETag"),
+        (supports.conditions, "If-None-Match", "only `*`: the key must not exist"),
+        (
+            supports.idempotency != Idempotency::Refused,
+            "Idempotency-Key",
+            "a repetition with this key gets the first answer",
+        ),
+    ];
+    let supported =
+        supported.into_iter().filter_map(|(applies, name, about)| applies.then_some((name, about)));
+    schema.headers.iter().copied().chain(supported).collect()
 }
 
 /// The schema of a parameter. Times may also have a unit, as in `2s`.
@@ -213,7 +222,11 @@ fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static s
             "Another client holds it, or the value is not an integer",
         ),
         (has("since") || has("revision"), StatusCode::GONE, "The history is compacted"),
-        (schema.is_conditional, StatusCode::PRECONDITION_FAILED, "The condition does not hold"),
+        (
+            surface.route.contract().supports.conditions,
+            StatusCode::PRECONDITION_FAILED,
+            "The condition does not hold",
+        ),
         (schema.body.is_some(), StatusCode::PAYLOAD_TOO_LARGE, "The body is too large"),
         (!is_served_always, StatusCode::TOO_MANY_REQUESTS, "The node is overloaded"),
         (!is_served_always, StatusCode::SERVICE_UNAVAILABLE, "Ask another node, or retry"),
@@ -226,7 +239,7 @@ fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::txn;
+    use crate::handlers::keys::txn;
 
     /// Handlers read their parameters from the table, so the description has what they read.
     #[test]

@@ -3,12 +3,13 @@
 //! A node refuses requests that are not in the [`table`]. The dispatcher, the deadlines, the limits, the metrics,
 //! `/openapi.json` and `bellwether docs surfaces` all read that table, so a new route needs one entry there.
 
-pub mod params;
 pub(crate) mod schema;
 mod table;
 
 use http::Method;
 
+use crate::request::Contract;
+pub use crate::request::params;
 use bellwether_api::terms::Terms;
 use params::Param;
 pub(crate) use table::handle;
@@ -44,7 +45,7 @@ pub enum Found {
 impl HttpSurface {
     /// The path without its parameter.
     pub fn prefix(&self) -> &'static str {
-        self.path.split('{').next().unwrap_or_default()
+        &self.path[..self.route.contract().prefix_bytes]
     }
 
     /// The name of the parameter at the end of the path.
@@ -105,6 +106,10 @@ pub fn is_on_peer_port(path: &str) -> bool {
 impl Route {
     pub fn surface(self) -> &'static HttpSurface {
         &HTTP[self as usize]
+    }
+
+    pub(crate) fn contract(self) -> &'static Contract {
+        &table::CONTRACTS[self as usize]
     }
 
     /// The parameters that the route's query may have.

@@ -19,7 +19,6 @@ pub struct Schema {
     /// The headers that the route reads, each with its description.
     pub(crate) headers: &'static [(&'static str, &'static str)],
     pub(crate) is_cacheable: bool,
-    pub(crate) is_conditional: bool,
     pub(crate) may_conflict: bool,
     pub(crate) is_check: bool,
     /// The query and the body of a valid request. Both are empty if the route needs neither.
@@ -90,14 +89,6 @@ impl Schema {
 
     pub(super) fn cacheable(self) -> Self {
         Self { is_cacheable: true, headers: &[("If-None-Match", "the ETag of an earlier reply")], ..self }
-    }
-
-    pub(super) fn conditional(self) -> Self {
-        let headers = &[
-            ("If-Match", "the key must have this ETag"),
-            ("If-None-Match", "only `*`: the key must not exist"),
-        ];
-        Self { is_conditional: true, headers, ..self }
     }
 
     pub(super) fn resumable(self) -> Self {

@@ -3,43 +3,75 @@
 //! ```text
 //! Name: METHOD "/path" [the parameters of its query],
 //!     its permission, limit and description,
+//!     what it supports: conditions, idempotency keys and forwarding,
 //!     its schema and an example,
 //!     the call of its handler;
 //! ```
 //!
 //! The most frequent requests come first, because a lookup searches from the beginning. The futures of rare
-//! requests are boxed; otherwise every request would carry the state of the longest handler. Any node takes
-//! requests for leases, locks and elections, so `FORWARD` has no effect there.
+//! requests are boxed; otherwise every request would carry the state of the longest handler. Routes that always
+//! forward take `FORWARD` only so that a client can add it to every write.
 
 use http::Method;
-use http::request::Parts;
 
 use super::HttpSurface;
 use super::params::*;
 use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
-use crate::doctor;
-use crate::error::ApiResult;
-use crate::openapi::txn_body;
-use crate::rows::Row;
-use crate::{
-    App, changes, checks, compact, elections, events, health, history, increment, key, keys, lab, leader,
-    leases, locks, members, openapi, page, snapshot, state_hash, status, top, txn, usage, watch,
+use crate::handlers::cluster::{leader, members, snapshot, state_hash};
+use crate::handlers::keys::{
+    changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
 };
-use crate::{revert, revision};
+use crate::handlers::observe::scrape::Scrape;
+use crate::handlers::observe::{checks, doctor, events, health, status, top};
+use crate::handlers::{elections, lab, leases, locks, page};
+use crate::openapi::{self, txn_body};
+use crate::reply::error::ApiResult;
+use crate::reply::rows::{ChangeRow, Row};
+use crate::request::Forwarding::{self, Always, Never, OnRequest};
+use crate::request::{Contract, Idempotency, Request, Supports};
 use bellwether_api::RequestBody;
 use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
 use bellwether_doctor::{Facts, Report};
-use bellwether_node::Session;
+
+const READ: Supports = Supports {
+    is_write: false,
+    conditions: false,
+    idempotency: Idempotency::Refused,
+    forwarding: Never,
+    any_query: false,
+};
+const ANY_QUERY: Supports = Supports { any_query: true, ..READ };
+/// A write without conditions and idempotency keys.
+const PLAIN: Supports = Supports { is_write: true, forwarding: OnRequest, ..READ };
+const HARMLESS: Supports = Supports { idempotency: Idempotency::Harmless, ..PLAIN };
+const KEYED: Supports = Supports { idempotency: Idempotency::Replayed, ..PLAIN };
+const ONE_KEY: Supports = Supports { conditions: true, ..KEYED };
+
+impl Supports {
+    const fn forwarding(self, forwarding: Forwarding) -> Self {
+        Self { forwarding, ..self }
+    }
+}
 
 /// A request of the laboratory. It has no limit, so that an overloaded node can be healed.
 const fn fault(about: &'static str) -> Terms {
     terms(Right::Root, Life::Bounded, Limit::None, about)
 }
 
-/// Makes [`Route`], [`HTTP`], [`Route::schema`] and [`handle`] from the entries.
+/// The length of a path without its parameter.
+const fn prefix_bytes(path: &str) -> usize {
+    let mut bytes = 0;
+    while bytes < path.len() && path.as_bytes()[bytes] != b'{' {
+        bytes += 1;
+    }
+    bytes
+}
+
+/// Makes [`Route`], [`HTTP`], [`CONTRACTS`], [`Route::schema`] and [`handle`] from the entries.
 macro_rules! routes {
-    (|$app:ident, $session:ident, $parts:ident, $body:ident|
-     $($route:ident: $method:ident $path:literal $query:expr, $terms:expr, $schema:expr, $handler:expr;)+) => {
+    (|$request:ident, $body:ident, $scrape:ident|
+     $($route:ident: $method:ident $path:literal $query:expr, $terms:expr, $supports:expr, $schema:expr,
+       $handler:expr;)+) => {
         /// The name of a route.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Route {
@@ -51,6 +83,10 @@ macro_rules! routes {
             HttpSurface { route: Route::$route, method: Method::$method, path: $path, query: &$query, terms: $terms }
         ),+];
 
+        /// The contracts of all routes, in the same order.
+        pub(super) static CONTRACTS: &[Contract] =
+            &[$(Contract { prefix_bytes: prefix_bytes($path), query: &$query, supports: $supports }),+];
+
         impl Route {
             pub fn schema(self) -> Schema {
                 match self {
@@ -61,10 +97,9 @@ macro_rules! routes {
 
         pub(crate) async fn handle<B: RequestBody>(
             route: Route,
-            $app: &App,
-            $session: &Session,
-            mut $parts: Parts,
+            $request: &mut Request<'_>,
             $body: B,
+            $scrape: &Scrape,
         ) -> ApiResult {
             match route {
                 $(Route::$route => $handler),+
@@ -73,321 +108,384 @@ macro_rules! routes {
     };
 }
 
-routes! { |app, session, parts, body|
+routes! { |request, body, scrape|
     GetKey: GET "/key/{key}" [CONSISTENCY, MIN_REVISION, REVISION, TIMEOUT, FORWARD, REDIRECT],
         read("reads the value of a key"),
-        json::<key::GetReply<'_>>().or_bytes().cacheable(),
-        key::get(session, &mut parts, &app.long_reads).await;
+        READ,
+        json::<one::GetReply<'_>>().or_bytes().cacheable(),
+        one::get(request).await;
 
     PutKey: PUT "/key/{key}" [TTL_OR_KEEP, LEASE, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("writes the value of a key"),
-        json::<key::WriteReply<'_>>().takes_value(true).conditional().example("", "1"),
-        key::put(app, session, &mut parts, body).await;
+        ONE_KEY,
+        json::<one::WriteReply<'_>>().takes_value(true).example("", "1"),
+        one::put(request, body).await;
 
     DeleteKey: DELETE "/key/{key}" [ACK, FORWARD, REDIRECT, TIMEOUT],
         write("deletes a key"),
-        json::<key::WriteReply<'_>>().conditional(),
-        Box::pin(key::delete(session, &parts)).await;
+        ONE_KEY,
+        json::<one::WriteReply<'_>>(),
+        Box::pin(one::delete(request)).await;
 
     Home: GET "/" [],
         open("the web page that shows the cluster"),
+        ANY_QUERY,
         text(&[TEXT, "text/html"]),
-        page::home(session, &parts);
+        page::home(request);
 
     Page: GET "/ui/{file}" [],
         open("a file of the web page"),
+        ANY_QUERY,
         text(&["text/html", "text/css", "text/javascript"]),
-        page::file(&parts);
+        page::file(request);
 
     Events: GET "/v1/events" [],
         long(Right::Read, "a stream of the state and the events of this node"),
+        READ,
         text(&[EVENTS]),
-        events::get(session, &app.long_calls, &parts);
+        events::get(request);
 
     Status: GET "/status" [STATUS_LIMIT],
         open("the role of this node, the leader and the first keys"),
+        READ,
         json::<status::StatusReply<'_>>(),
-        status::get(session, &parts);
+        status::get(request);
 
     Facts: GET "/v1/facts" [],
         terms(Right::Read, Life::Bounded, Limit::None, "the measurements of this node, for a diagnosis"),
+        READ,
         json::<Facts>(),
-        doctor::facts(session, &parts);
+        doctor::facts(request);
 
     Diagnosis: POST "/v1/diagnosis" [],
         read("the findings that follow from the facts of all members"),
+        PLAIN.forwarding(Never),
         json::<Report>().takes(any_object()).example("", r#"{"facts":[]}"#),
-        Box::pin(doctor::diagnosis(session, &parts, body, &app.bodies)).await;
+        Box::pin(doctor::diagnosis(request, body)).await;
 
     Keys: GET "/v1/keys"
-        [PREFIX, START, END, LIMIT, REVISION, KEYS_ONLY, EXCERPTS, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
+        [PREFIX, START, END, CURSOR, LIMIT, REVISION, KEYS_ONLY, EXCERPTS, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("reads a range of keys, at the newest or an older revision"),
-        rows::<keys::KeysHead, Row<'_>>("keys").example("?start=a&end=b", ""),
-        Box::pin(keys::get(app, session, &parts)).await;
+        READ,
+        rows::<many::KeysHead, Row<'_>>("keys").example("?start=a&end=b", ""),
+        Box::pin(many::get(request)).await;
 
     Usage: GET "/v1/usage" [PREFIX, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("the space that keys take, by prefix"),
+        READ,
         json::<usage::UsageReply>().example("?prefix=a", ""),
-        Box::pin(usage::get(session, &parts, &app.long_reads)).await;
+        Box::pin(usage::get(request)).await;
 
     Increment: POST "/v1/increment/{key}" [BY, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("adds to the integer of a key"),
-        json::<increment::IncrementReply<'_>>().conditional().may_conflict(),
-        Box::pin(increment::post(session, &parts)).await;
+        ONE_KEY,
+        json::<increment::IncrementReply<'_>>().may_conflict(),
+        Box::pin(increment::post(request)).await;
 
     History: GET "/v1/history/{key}" [LIMIT, BEFORE, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("the versions of a key, with the time of each"),
+        READ,
         json::<history::HistoryReply<'_>>(),
-        Box::pin(history::get(session, &parts, &app.long_reads)).await;
+        Box::pin(history::get(request)).await;
 
     DeleteKeys: DELETE "/v1/keys" [PREFIX, START, END, ALL, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("deletes the keys of a range"),
-        json::<keys::DeleteReply>().example("?prefix=a", ""),
-        Box::pin(keys::delete(session, &parts)).await;
+        KEYED,
+        json::<many::DeleteReply>().example("?prefix=a", ""),
+        Box::pin(many::delete(request)).await;
 
     Changes: GET "/v1/changes"
         [SINCE, WAIT, KEY, PREFIX, START, END, LIMIT, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         long(Right::Read, "the changes since a revision; with `wait`, it waits for one"),
-        rows::<changes::ChangesHead, changes::ChangeRow<'_>>("changes").example("?prefix=a", ""),
-        Box::pin(changes::get(app, session, &parts)).await;
+        READ,
+        rows::<changes::ChangesHead, ChangeRow<'_>>("changes").example("?prefix=a", ""),
+        Box::pin(changes::get(request)).await;
 
     Watch: GET "/v1/watch" [KEY, PREFIX, START, END, SINCE, INITIAL],
         long(Right::Read, "a stream of all changes of some keys"),
+        READ,
         text(&[EVENTS]).resumable().example("?prefix=a", ""),
-        Box::pin(watch::get(app, session, &parts)).await;
+        Box::pin(watch::get(request)).await;
 
     Txn: POST "/v1/txn" [ACK, FORWARD, REDIRECT, TIMEOUT],
         write("a transaction: several operations at once, under conditions"),
+        KEYED,
         json::<txn::Reply<'_>>().takes(txn_body()).example("", r#"{"then":[{"put":"a","value":1}]}"#),
-        Box::pin(txn::post(app, session, &parts, body)).await;
+        Box::pin(txn::post(request, body)).await;
 
     Revision: GET "/v1/revision" [AT, TIMEOUT],
         read("the revision that the store had at a time"),
+        READ,
         json::<revision::RevisionReply>().example("?at=1", ""),
-        Box::pin(revision::get(session, &parts)).await;
+        Box::pin(revision::get(request)).await;
 
     PreviewRevert: GET "/v1/revert" [PREFIX, REVISION, SINCE, CURSOR, TIMEOUT],
         read("how the keys with a prefix differ from their state at a revision"),
+        READ,
         json::<revert::RevertReply>().example("?prefix=a&revision=1", ""),
-        Box::pin(revert::get(session, &parts, &app.long_reads)).await;
+        Box::pin(revert::get(request)).await;
 
     Revert: POST "/v1/revert" [PREFIX, ALL, REVISION, SINCE, CURSOR, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("gives the keys with a prefix their state at a revision"),
+        HARMLESS,
         json::<revert::RevertReply>().example("?prefix=a&revision=1&since=1", ""),
-        Box::pin(revert::post(session, &parts, &app.long_reads)).await;
+        Box::pin(revert::post(request)).await;
 
     GrantLease: POST "/v1/leases" [TTL, FORWARD, TIMEOUT],
         write("grants a lease"),
+        KEYED.forwarding(Always),
         json::<leases::LeaseReply>(),
-        Box::pin(leases::grant(session, &parts)).await;
+        Box::pin(leases::grant(request)).await;
 
     Leases: GET "/v1/leases" [TIMEOUT],
         read("lists the leases"),
+        READ,
         json::<leases::ListReply>(),
-        Box::pin(leases::list(app, session, &parts)).await;
+        Box::pin(leases::list(request)).await;
 
     Lease: GET "/v1/leases/{lease}" [TIMEOUT],
         read("the remaining time and the keys of a lease"),
+        READ,
         json::<leases::StateReply<'_>>(),
-        Box::pin(leases::get(app, session, &parts)).await;
+        Box::pin(leases::get(request)).await;
 
     RenewLease: PUT "/v1/leases/{lease}" [FORWARD, TIMEOUT],
         write("renews a lease"),
+        HARMLESS.forwarding(Always),
         json::<leases::LeaseReply>(),
-        Box::pin(leases::renew(session, &parts)).await;
+        Box::pin(leases::renew(request)).await;
 
     RevokeLease: DELETE "/v1/leases/{lease}" [FORWARD, TIMEOUT],
         write("revokes a lease and deletes its keys"),
+        KEYED.forwarding(Always),
         json::<leases::RevokeReply>(),
-        Box::pin(leases::revoke(session, &parts)).await;
+        Box::pin(leases::revoke(request)).await;
 
     AcquireLock: POST "/v1/locks/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
         long(Right::Write, "acquires a lock"),
+        KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
-        Box::pin(locks::acquire(app, session, &parts)).await;
+        Box::pin(locks::acquire(request)).await;
 
     Lock: GET "/v1/locks/{name}" [TIMEOUT],
         read("the holder of a lock"),
+        READ,
         json::<locks::LockReply>(),
-        Box::pin(locks::get(session, &parts)).await;
+        Box::pin(locks::get(request)).await;
 
     RenewLock: PUT "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
         write("renews a lock"),
+        HARMLESS.forwarding(Always),
         json::<locks::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
-        Box::pin(locks::renew(session, &parts)).await;
+        Box::pin(locks::renew(request)).await;
 
     ReleaseLock: DELETE "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
         write("releases a lock"),
+        KEYED.forwarding(Always),
         json::<locks::GivenUpReply<'_>>().example("?lease=77", ""),
-        Box::pin(locks::release(session, &parts)).await;
+        Box::pin(locks::release(request)).await;
 
     Campaign: POST "/v1/elections/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
         long(Right::Write, "takes part in an election"),
+        KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
-        Box::pin(elections::campaign(app, session, &parts, body)).await;
+        Box::pin(elections::campaign(request, body)).await;
 
     Election: GET "/v1/elections/{name}" [AFTER, WAIT, TIMEOUT],
         long(Right::Read, "the leader of an election; with `after` and `wait`, it waits for another one"),
+        READ,
         json::<elections::ElectionReply<'_>>(),
-        Box::pin(elections::get(app, session, &parts)).await;
+        Box::pin(elections::get(request)).await;
 
     Proclaim: PUT "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
         write("renews the leadership of an election, and changes its value"),
+        KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?lease=77", ""),
-        Box::pin(elections::proclaim(app, session, &parts, body)).await;
+        Box::pin(elections::proclaim(request, body)).await;
 
     Resign: DELETE "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
         write("gives up the leadership of an election"),
+        KEYED.forwarding(Always),
         json::<locks::GivenUpReply<'_>>().example("?lease=77", ""),
-        Box::pin(elections::resign(session, &parts)).await;
+        Box::pin(elections::resign(request)).await;
 
     Compact: POST "/v1/compact" [REVISION, FORWARD, REDIRECT, TIMEOUT],
         root("deletes the history up to a revision (compaction)"),
+        PLAIN,
         json::<compact::CompactReply>().example("?revision=1", ""),
-        Box::pin(compact::post(session, &parts)).await;
+        Box::pin(compact::post(request)).await;
 
     MoveLeader: POST "/v1/leader" [TO, REDIRECT, TIMEOUT],
         root("transfers the leadership to another node"),
+        PLAIN.forwarding(Never),
         json::<leader::Moved>(),
-        Box::pin(leader::post(session, &parts)).await;
+        Box::pin(leader::post(request)).await;
 
     Members: GET "/v1/members" [],
         read("lists the members"),
+        READ,
         json::<members::List<'_>>(),
-        members::get(session, &parts);
+        members::get(request);
 
     AddMember: POST "/v1/members" [URL, LEARNER, REPLACES, REDIRECT, TIMEOUT],
         root("adds a member"),
+        PLAIN.forwarding(Always),
         json::<members::Changed<'_>>(),
-        Box::pin(members::add(session, &parts)).await;
+        Box::pin(members::add(request)).await;
 
     UpdateMember: PUT "/v1/members/{member}" [URL, VOTER, REDIRECT, TIMEOUT],
         root("promotes a learner to a voter, or changes the URL of a member"),
+        PLAIN.forwarding(Always),
         json::<members::Changed<'_>>(),
-        Box::pin(members::update(session, &parts)).await;
+        Box::pin(members::update(request)).await;
 
     RemoveMember: DELETE "/v1/members/{member}" [REDIRECT, TIMEOUT],
         root("removes a member"),
+        PLAIN.forwarding(Always),
         json::<members::Changed<'_>>(),
-        Box::pin(members::remove(session, &parts)).await;
+        Box::pin(members::remove(request)).await;
 
     Snapshot: GET "/v1/snapshot" [],
         transfer(Right::Root, "a backup of all data"),
+        ANY_QUERY,
         Schema::default().or_bytes(),
-        Box::pin(snapshot::get(session, &app.long_calls, &parts)).await;
+        Box::pin(snapshot::get(request)).await;
 
     StateHash: GET "/v1/state-hash" [],
         root("a hash of all data of the node"),
+        ANY_QUERY,
         json::<state_hash::HashReply>(),
-        Box::pin(state_hash::get(session, &app.hashes)).await;
+        Box::pin(state_hash::get(request)).await;
 
     Top: GET "/v1/top" [],
         terms(Right::Root, Life::Bounded, Limit::None, "the busiest clients and key prefixes of this node"),
+        READ,
         json::<top::TopReply>(),
-        top::get(session, &parts);
+        top::get(request);
 
     Live: GET "/livez" [VERBOSE, EXCLUDE],
         open("liveness: whether the process works"),
+        ANY_QUERY,
         text(&[TEXT]).check(),
-        Box::pin(health::live(session, &parts)).await;
+        Box::pin(health::live(request)).await;
 
     LiveCheck: GET "/livez/{check}" [],
         open("one of etcd's liveness checks"),
+        ANY_QUERY,
         text(&[TEXT]).check(),
-        Box::pin(checks::one(session, checks::LIVE, &parts)).await;
+        Box::pin(checks::one(request, checks::LIVE)).await;
 
     Ready: GET "/readyz" [VERBOSE, EXCLUDE],
         open("readiness: whether the node should get requests"),
+        ANY_QUERY,
         json::<health::ReadyReply<'_>>().or_text(&[TEXT]).check(),
-        Box::pin(health::ready(session, &parts)).await;
+        Box::pin(health::ready(request)).await;
 
     ReadyCheck: GET "/readyz/{check}" [],
         open("one of etcd's readiness checks"),
+        ANY_QUERY,
         text(&[TEXT]).check(),
-        Box::pin(checks::one(session, checks::READY, &parts)).await;
+        Box::pin(checks::one(request, checks::READY)).await;
 
     Metrics: GET "/metrics" [],
         open("metrics for Prometheus"),
+        ANY_QUERY,
         text(&["application/openmetrics-text", TEXT]),
-        app.scrape.get(session, &parts.headers);
+        scrape.get(request.session, request.headers);
 
     Health: GET "/health" [EXCLUDE, SERIALIZABLE],
         open("readiness, in etcd's format"),
+        ANY_QUERY,
         json::<health::HealthReply<'_>>().check(),
-        Box::pin(health::health(session, &parts)).await;
+        Box::pin(health::health(request)).await;
 
     Version: GET "/version" [],
         open("the versions, in etcd's format"),
+        ANY_QUERY,
         json::<health::VersionReply>(),
         health::version();
 
     OpenApi: GET "/openapi.json" [],
         open("a description of these requests for programs (OpenAPI 3.1)"),
+        ANY_QUERY,
         untyped(),
-        openapi::get(session);
+        openapi::get(request);
 
     LabNetwork: GET "/v1/lab/network" [],
         fault("the links to other members"),
+        READ,
         untyped(),
-        lab::network(session, &parts);
+        lab::network(request);
 
     LabHeal: DELETE "/v1/lab/network" [],
         fault("heals all links"),
+        PLAIN.forwarding(Never),
         untyped(),
-        lab::heal(session, &parts);
+        lab::heal(request);
 
     LabLink: PUT "/v1/lab/network/{node}" [],
         fault("causes faults on a link"),
+        PLAIN.forwarding(Never),
         untyped().takes(any_object()),
-        Box::pin(lab::set_link(session, &parts, body, &app.bodies)).await;
+        Box::pin(lab::set_link(request, body)).await;
 
     LabNodes: GET "/v1/lab/nodes" [],
         fault("the nodes that `up --lab` runs"),
+        READ,
         untyped(),
-        Box::pin(lab::nodes::get(session, &parts)).await;
+        Box::pin(lab::nodes::get(request)).await;
 
     LabNode: PUT "/v1/lab/nodes/{node}" [],
         fault("kills, pauses or starts one of these nodes"),
+        PLAIN.forwarding(Never),
         untyped().takes(any_object()),
-        Box::pin(lab::nodes::put(session, &parts, body, &app.bodies)).await;
+        Box::pin(lab::nodes::put(request, body)).await;
 
     LabLessons: GET "/v1/lab/lessons" [],
         fault("the lessons"),
+        READ,
         untyped(),
-        lab::lessons::list(session, &parts);
+        lab::lessons::list(request);
 
     LabPlay: POST "/v1/lab/lessons/{step}" [],
         fault("plays a step of a lesson"),
+        PLAIN.forwarding(Never),
         untyped(),
-        Box::pin(lab::lessons::play(session, &parts)).await;
+        Box::pin(lab::lessons::play(request)).await;
 
     LabVerdict: GET "/v1/lab/verdict" [],
         fault("the result of the checker"),
+        READ,
         untyped(),
-        Box::pin(lab::lessons::verdict(session, &parts)).await;
+        Box::pin(lab::lessons::verdict(request)).await;
 
     LabDisk: GET "/v1/lab/disk" [],
         fault("the next fault of the disk"),
+        READ,
         untyped(),
-        lab::machine::disk(session, &parts);
+        lab::machine::disk(request);
 
     LabFailDisk: PUT "/v1/lab/disk" [],
         fault("sets the next fault of the disk"),
+        PLAIN.forwarding(Never),
         untyped().takes(any_object()),
-        Box::pin(lab::machine::fail_disk(session, &parts, body, &app.bodies)).await;
+        Box::pin(lab::machine::fail_disk(request, body)).await;
 
     LabClock: PUT "/v1/lab/clock" [],
         fault("sets the wall clock forward"),
+        PLAIN.forwarding(Never),
         untyped().takes(any_object()),
-        Box::pin(lab::machine::clock(session, &parts, body, &app.bodies)).await;
+        Box::pin(lab::machine::clock(request, body)).await;
 
     LabCorrupt: POST "/v1/lab/corrupt/{key}" [],
         fault("flips a bit of a key's value"),
+        PLAIN.forwarding(Never),
         untyped(),
-        Box::pin(lab::corrupt(session, &parts)).await;
+        Box::pin(lab::corrupt(request)).await;
 
     LabStall: POST "/v1/lab/stall" [],
         fault("keeps a thread busy"),
+        PLAIN.forwarding(Never),
         untyped().takes(any_object()),
-        Box::pin(lab::machine::stall(session, &parts, body, &app.bodies)).await;
+        Box::pin(lab::machine::stall(request, body)).await;
 }

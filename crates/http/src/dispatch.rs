@@ -1,0 +1,176 @@
+//! The way of every request: from its route, through admission and authentication, to its handler and back.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use http::{HeaderValue, Method, Response, StatusCode};
+use prometheus_client::metrics::histogram::Histogram;
+use tokio::time::Instant;
+
+use crate::event_source::EventSource;
+use crate::handlers::observe::scrape::Scrape;
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::{self, memory};
+use crate::request::{Request, Shared, conditions};
+use crate::routes::{self, Found, HTTP, HttpSurface};
+use bellwether_api::admission::Admission;
+use bellwether_api::credentials::{self, Head};
+use bellwether_api::terms::{Limit, Right};
+use bellwether_api::{RequestBody, cors};
+use bellwether_base::env::net::Remote;
+use bellwether_base::metrics::RequestLabels;
+use bellwether_node::Session;
+
+pub struct Dispatcher {
+    session: Session,
+    admission: Arc<Admission>,
+    shared: Shared,
+    scrape: Scrape,
+    /// The id of the cluster. Once a node has one, it keeps it.
+    cluster: OnceLock<HeaderValue>,
+    /// The durations of each route's successes. To find them by their labels would cost every request a hash.
+    successes: Box<[OnceLock<Histogram>]>,
+}
+
+impl Dispatcher {
+    pub fn new(session: Session, admission: Arc<Admission>, shared: Shared, scrape: Scrape) -> Self {
+        let successes = HTTP.iter().map(|_| OnceLock::new()).collect();
+        Self { session, admission, shared, scrape, cluster: OnceLock::new(), successes }
+    }
+
+    pub async fn dispatch<B: RequestBody>(
+        &self,
+        remote: Option<&Arc<Remote>>,
+        request: http::Request<B>,
+    ) -> Response<Body> {
+        let (began, method) = (Instant::now(), request.method().clone());
+        let found = routes::find_http(&method, request.uri().path());
+        let surface = if let Found::Surface(surface) = found { Some(surface) } else { None };
+        let event_source = EventSource::of(&request);
+
+        let answer = match found {
+            Found::Surface(surface) => self.admit_and_handle(surface, remote, request).await,
+            Found::Preflight => Ok(cors::preflight()),
+            Found::OtherMethod => {
+                Err(ApiError::method_not_allowed(&routes::methods_of(request.uri().path())))
+            }
+            Found::Nothing => Err(ApiError::not_found()),
+        };
+        let mut response = answer.unwrap_or_else(|error| {
+            let as_stream = event_source.and_then(|client| client.refusal(&error));
+            as_stream.unwrap_or_else(|| self.refuse(surface, error))
+        });
+
+        if method == Method::HEAD {
+            reply::strip_body(&mut response);
+        }
+        // The reply to a change is never refused for its size, because the change has been made.
+        let may_refuse = !surface.is_some_and(HttpSurface::changes_cluster);
+        let held = memory::hold(&self.shared.replies, response, may_refuse);
+        let mut response = held.unwrap_or_else(|error| self.refuse(surface, error));
+        cors::allow(response.headers_mut());
+        reply::keep_fresh(&method, &mut response);
+
+        self.measure(&method, surface, &response, began);
+        response
+    }
+
+    /// Admits the request, finds out who has sent it, and calls its handler.
+    async fn admit_and_handle<B: RequestBody>(
+        &self,
+        surface: &HttpSurface,
+        remote: Option<&Arc<Remote>>,
+        request: http::Request<B>,
+    ) -> ApiResult {
+        let _permit = match surface.terms.limit {
+            Limit::Requests => Some(self.admission.enter()?),
+            Limit::None | Limit::LongCalls => None,
+        };
+
+        let (mut parts, body) = request.into_parts();
+        let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
+        let route = (parts.method.as_str(), parts.uri.path());
+        let session = credentials::identify(&self.session, head, surface.terms.right, route).await?;
+        // The id helps to impersonate a member, so routes without a login neither show nor confirm it.
+        let names_cluster = surface.terms.right != Right::None;
+        if names_cluster {
+            conditions::check_cluster(&parts.headers, self.cluster())?;
+        }
+
+        let contract = surface.route.contract();
+        let mut request = Request::new(&session, &self.shared, contract, &parts.uri, &mut parts.headers)?;
+        let answer = routes::handle(surface.route, &mut request, body, &self.scrape).await;
+        let mut response = answer.map_err(|error| request.refusal(error))?;
+        if let Some(cluster) = self.cluster().filter(|_| names_cluster) {
+            response.headers_mut().insert(conditions::CLUSTER, cluster.clone());
+        }
+        Ok(response)
+    }
+
+    fn cluster(&self) -> Option<&HeaderValue> {
+        self.cluster.get().or_else(|| {
+            let id = HeaderValue::try_from(self.session.ids()?.0.to_string()).expect("an id is hexadecimal");
+            Some(self.cluster.get_or_init(|| id))
+        })
+    }
+
+    /// Builds the reply for a refusal. Refusals also say which node answered, except after an overload, when a
+    /// refusal must cost next to nothing. Under `/v1`, refusals are `application/problem+json`.
+    fn refuse(&self, surface: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
+        let is_v1 = surface.is_some_and(|surface| surface.path.starts_with("/v1/"));
+        let response = error.into_response(surface.is_some_and(HttpSurface::changes_cluster), is_v1);
+        if response.status() == StatusCode::GATEWAY_TIMEOUT {
+            self.session.metrics().request_timeouts.inc();
+        }
+
+        let is_limited = surface.is_some_and(|surface| surface.terms.limit != Limit::None);
+        if is_limited && response.status() != StatusCode::TOO_MANY_REQUESTS {
+            return reply::from_here(&self.session, response);
+        }
+        response
+    }
+
+    fn measure(
+        &self,
+        method: &Method,
+        surface: Option<&HttpSurface>,
+        response: &Response<Body>,
+        began: Instant,
+    ) {
+        let by_labels = || {
+            let route = surface.map_or("other", |surface| surface.path);
+            let labels =
+                RequestLabels { method: method_label(method), route, status: status_class(response) };
+            self.session.metrics().request_seconds.get_or_create(&labels).clone()
+        };
+
+        let seconds = began.elapsed().as_secs_f64();
+        match surface.filter(|surface| surface.method == *method && response.status().is_success()) {
+            Some(surface) => self.successes[surface.route as usize].get_or_init(by_labels).observe(seconds),
+            None => by_labels().observe(seconds),
+        }
+    }
+}
+
+/// The method's label in the metrics. The set of labels is fixed, whatever methods clients invent.
+fn method_label(method: &Method) -> &'static str {
+    match *method {
+        Method::GET => "GET",
+        Method::HEAD => "HEAD",
+        Method::PUT => "PUT",
+        Method::DELETE => "DELETE",
+        Method::POST => "POST",
+        Method::OPTIONS => "OPTIONS",
+        _ => "other",
+    }
+}
+
+fn status_class(response: &Response<Body>) -> &'static str {
+    match response.status().as_u16() / 100 {
+        1 => "1xx",
+        2 => "2xx",
+        3 => "3xx",
+        4 => "4xx",
+        _ => "5xx",
+    }
+}

@@ -1,0 +1,41 @@
+//! `POST /v1/leader`: hands the leadership to another node.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::request::Request;
+use crate::request::params::TO;
+use crate::request::write::{Done, Write, Writer};
+use bellwether_base::error::Result;
+use bellwether_base::types::MemberId;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Moved {
+    success: bool,
+    leader_id: String,
+}
+
+/// `None`: to the first voter that answers.
+struct Transfer(Option<MemberId>);
+
+impl Write for Transfer {
+    type Result = Moved;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Moved>> {
+        let leader = writer.session().move_leader(self.0, writer.options.timeout).await?;
+        Ok(Done::at(0, Moved { success: true, leader_id: leader.to_string() }))
+    }
+}
+
+pub async fn post(request: &Request<'_>) -> ApiResult {
+    let members = request.session.status().members;
+    let voter = |name: &str| {
+        let named = members.iter().find(|member| member.voter && member.name.as_str() == name);
+        named.map(|member| member.id).ok_or_else(|| ApiError::invalid(format!("unknown voter {name:?}")))
+    };
+
+    let written = request.write(Transfer(request.query.text(TO).map(voter).transpose()?)).await?;
+    Ok(written.reply(&written.result))
+}

@@ -1,0 +1,75 @@
+//! `GET /v1/snapshot`: a backup of everything, sent while it is made.
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::Stream;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::reply;
+use crate::reply::error::ApiResult;
+use crate::request::Request;
+use bellwether_base::error::Error;
+use bellwether_node::session::{BackupParts, Rest};
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let (session, permit) = (request.session, request.shared.long_calls.enter()?);
+    let backup = session.backup(rest(request.headers)).await?;
+
+    let BackupParts { revision, tag, from, bytes, .. } = backup;
+    let mut response = Response::new(Body::from_stream(stream(backup, permit)));
+    if from > 0 {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+    }
+    let mut response = reply::from_here(session, response);
+    let headers = response.headers_mut();
+    headers.insert(reply::REVISION, revision.into());
+    headers.insert(header::CONTENT_LENGTH, (bytes - from).into());
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    let name = format!("attachment; filename=\"bellwether-{revision}.db\"");
+    let mut texts = vec![(header::CONTENT_DISPOSITION, name), (header::ETAG, format!("\"{tag:x}\""))];
+    if from > 0 {
+        texts.push((header::CONTENT_RANGE, format!("bytes {from}-{}/{bytes}", bytes - 1)));
+    }
+    headers
+        .extend(texts.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text).ok()?))));
+    Ok(response)
+}
+
+/// The rest of a backup that a client has received in part. `If-Range` must have the backup's tag, and
+/// `Range` must go from a byte to the end. Otherwise the whole backup is sent, as HTTP allows.
+fn rest(headers: &HeaderMap) -> Option<Rest> {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let tag = text(header::IF_RANGE)?.strip_prefix('"')?.strip_suffix('"')?;
+    let from = text(header::RANGE)?.strip_prefix("bytes=")?.strip_suffix('-')?;
+    Some(Rest { tag: u64::from_str_radix(tag, 16).ok()?, from: from.parse().ok()? })
+}
+
+/// The permit is kept until the client has everything, or has left.
+fn stream(mut backup: BackupParts, permit: OwnedSemaphorePermit) -> impl Stream<Item = Result<Bytes, Error>> {
+    async_stream::try_stream! {
+        let _permit = permit;
+        while let Some(part) = backup.next().await? {
+            yield part;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rest_is_asked_for_by_tag_and_place() {
+        let asked = |range: &'static str, tag: &'static str| {
+            let headers = [(header::RANGE, range), (header::IF_RANGE, tag)];
+            rest(&headers.into_iter().map(|(name, text)| (name, HeaderValue::from_static(text))).collect())
+        };
+        assert_eq!(asked("bytes=7-", "\"1f\""), Some(Rest { tag: 31, from: 7 }));
+        for (range, tag) in
+            [("bytes=7-9", "\"1f\""), ("bytes=-7", "\"1f\""), ("7-", "\"1f\""), ("bytes=7-", "1f")]
+        {
+            assert_eq!(asked(range, tag), None, "{range} {tag}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! `GET /v1/changes`: all changes since a revision, page by page. With `wait`, the reply waits until there is one.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::watch;
+use crate::reply;
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::rows::{ChangeRow, DEFAULT_ROWS, Page};
+use crate::request::params::{SINCE, WAIT};
+use crate::request::{Request, range};
+use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{Change, KeyRange, PageLimit};
+
+/// The size of one step, which takes some hundred microseconds.
+const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
+/// A page ends after this many revisions, also if it is about few keys and has found nothing. Reading more
+/// would take longer than a second.
+const MAX_REVISIONS: u64 = 200_000;
+
+#[derive(Serialize, JsonSchema)]
+pub struct ChangesHead {
+    /// The store's revision.
+    revision: Revision,
+    /// The value of `since` for the next page.
+    next: Revision,
+    more: bool,
+}
+
+/// The changes that were read for one reply.
+struct Found<'a> {
+    page: Page<'a>,
+    /// All changes up to this revision were read.
+    next: Revision,
+    more: bool,
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let _place = request.shared.long_calls.enter()?;
+    let (session, range) = (request.session, range::of(&request.query)?);
+    let mut found = read(request, &range, request.query.number(SINCE).unwrap_or_default()).await?;
+
+    if let Some(wait) = request.query.time(WAIT).filter(|_| found.page.is_empty() && !found.more) {
+        let since = found.next;
+        // Other long pages may go on while this client waits.
+        drop(found);
+        watch::changed(session, range.clone(), since, wait).await?;
+        found = read(request, &range, since).await?;
+    }
+
+    let Found { page, next, more } = found;
+    let head = ChangesHead { revision: session.revision(), next, more };
+    Ok(reply::from_here(session, page.reply(&head, "changes")))
+}
+
+/// If `since` is a revision that this node does not have yet, the page is empty. The client may have it from
+/// a node that is ahead, and asks again.
+async fn read<'a>(request: &Request<'a>, range: &KeyRange, since: Revision) -> Result<Found<'a>, ApiError> {
+    let mut reader = request.session.changes(range.clone(), since, request.read_options()).await?;
+    let _entered = request.long_reads().enter()?;
+
+    let (mut page, mut next, mut left) = (request.page(), since, request.query.limit_or(DEFAULT_ROWS));
+    loop {
+        let step = PageLimit { rows: STEP.rows.min(left), ..STEP };
+        let some = reader.read(step).map_err(|error| error.at(Some(since)))?;
+        if some.upto <= next {
+            return Ok(Found { page, next, more: false });
+        }
+        next = some.upto;
+        some.rows.iter().for_each(|row| page.write(&ChangeRow::of(&row.change), change_size(&row.change)));
+        left = left.saturating_sub(some.rows.len());
+        if left == 0 || page.is_full() || next - since >= MAX_REVISIONS {
+            return Ok(Found { page, next, more: true });
+        }
+        page.next_step(request.long_reads()).await?;
+    }
+}
+
+fn change_size(change: &Change) -> usize {
+    match change {
+        Change::Put(kv) => kv.key.len() + kv.value.len(),
+        Change::Delete { key, .. } => key.len(),
+    }
+}

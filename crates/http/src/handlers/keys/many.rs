@@ -1,0 +1,105 @@
+//! `/v1/keys`: reads the keys of a range, page by page, at one revision, and deletes them.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply;
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::rows::{DEFAULT_ROWS, Row};
+use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION};
+use crate::request::write::{Done, Write, Writer};
+use crate::request::{Request, range};
+use bellwether_api::limits::MAX_KEY_BYTES;
+use bellwether_base::error::Result;
+use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{Delete, KeyRange, RangeQuery};
+
+#[derive(Serialize, JsonSchema)]
+pub struct KeysHead {
+    /// The revision that the rows show. Pass it on as `revision` for the next page.
+    revision: Revision,
+    /// The number of keys in the range, including those that the page does not show.
+    count: usize,
+    more: bool,
+    /// The value of `start` for the next page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    /// The value of `cursor` for the next page, if the last key is too long for `start`, or not text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let (asked, long_reads) = (&request.query, request.long_reads());
+    let (at, keys_only) = (asked.number(REVISION), asked.flag(KEYS_ONLY));
+    let excerpts = asked.flag(EXCERPTS) && !keys_only;
+    let mut range = range::of(asked)?;
+    if let Some(last) = request.cursor_in(&range).await? {
+        range = range.after(&last);
+    }
+
+    let query =
+        RangeQuery { range, at, limit: asked.limit_or(DEFAULT_ROWS), keys_only, ..RangeQuery::default() };
+    let mut read = request.session.range(query, request.read_options()).await?;
+    let _entered = long_reads.enter()?;
+    let (mut page, mut last) = (request.page(), None);
+    loop {
+        let step = read.step(|kv| {
+            let row = if excerpts { Row::with_excerpt(&kv) } else { Row::of(&kv, keys_only) };
+            if page.add(&row, kv.key.len() + kv.value.len()) {
+                last = Some(kv.key);
+            }
+        });
+        if !step.map_err(|error| error.at(at))? {
+            break;
+        }
+        if page.is_full() {
+            read.only_count();
+        }
+        page.next_step(long_reads).await?;
+    }
+
+    let (count, more) = read.summary();
+    let (revision, more) = (at.unwrap_or(read.revision()), more || page.left_out);
+    let mut head = KeysHead { revision, count, more, next: None, cursor: None };
+    if let Some(last) = last.filter(|_| more) {
+        // The next page starts just after the last key. Keys from other protocols may not be text.
+        head.next = std::str::from_utf8(&last).ok().map(|last| format!("{last}\0"));
+        if head.next.is_none() || last.len() > MAX_KEY_BYTES {
+            head.cursor = Some(request.cursor_of(&last, &[revision]).await?);
+        }
+    }
+    Ok(reply::from_here(request.session, page.reply(&head, "keys")))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct DeleteReply {
+    success: bool,
+    /// The number of deleted keys.
+    deleted: u64,
+    revision: Revision,
+}
+
+struct DeleteKeys(KeyRange);
+
+impl Write for DeleteKeys {
+    type Result = DeleteReply;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<DeleteReply>> {
+        let delete = Delete { range: self.0, prev_kv: false };
+        let done =
+            Done::applied(writer.session().delete(delete, None, writer.options).await?, |it| it.revision)?;
+        Ok(done.map(|it| DeleteReply { success: true, deleted: it.deleted, revision: it.revision }))
+    }
+}
+
+pub async fn delete(request: &Request<'_>) -> ApiResult {
+    let range = range::of(&request.query)?;
+    if (range == KeyRange::default()) != request.query.flag(ALL) {
+        let hint = "name them with prefix, or with start and end; all=true alone deletes all keys";
+        return Err(ApiError::invalid("which keys?").with_hint(hint));
+    }
+
+    let written = request.write(DeleteKeys(range)).await?;
+    Ok(written.reply(&written.result))
+}

@@ -1,0 +1,13 @@
+//! Keys: [`one`] of them, [`many`], several in a [`txn`], their changes, and their past.
+
+pub mod changes;
+pub mod compact;
+pub mod history;
+pub mod increment;
+pub mod many;
+pub mod one;
+pub mod revert;
+pub mod revision;
+pub mod txn;
+pub mod usage;
+pub mod watch;

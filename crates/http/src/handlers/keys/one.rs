@@ -1,0 +1,327 @@
+//! `GET`, `PUT` and `DELETE` of `/key/{key}`.
+//!
+//! The life of a PUT begins and ends in this module, which parses the request and builds the reply. JSON
+//! values are never taken apart: their text goes from the request's buffer to the node and into the reply.
+
+use axum::body::{Body, Bytes};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::lease::LeaseId;
+use crate::reply::value::{self, ShownValue};
+use crate::reply::{self, OCTETS};
+use crate::request::params::REVISION;
+use crate::request::query::TimeToLive;
+use crate::request::write::{Done, Write, Writer};
+use crate::request::{Request, conditions, media};
+use bellwether_api::RequestBody;
+use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::types::{Ack, MemberName, Revision};
+use bellwether_node::Leadership;
+use bellwether_node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
+use bellwether_node::session::{WriteOptions, Written};
+
+/// Bytes of a reply beyond its key and value.
+const REPLY_OVERHEAD_BYTES: usize = 256;
+
+pub async fn get(request: &mut Request<'_>) -> ApiResult {
+    let (session, key) = (request.session, request.key()?);
+    let found = session.get(key.as_bytes(), request.query.number(REVISION), request.read_options()).await?;
+    let Some(found) = found else { return Err(ApiError::key_not_found(&key)) };
+
+    let permit = request.long_reads().acquire_for(found.value.len()).await?;
+    let (here, date) = (session.leadership(), session.time_of(found.mod_revision).map(reply::date));
+    let mut response = get_reply(std::mem::take(request.headers), &key, &found, date, &here)?;
+    if let Some(permit) = permit {
+        permit.end(found.value.len()).await;
+    }
+    reply::mark(response.headers_mut(), &here, session.revision());
+    Ok(response)
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GetReply<'a> {
+    key: &'a str,
+    value: ShownValue<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+    node_role: &'static str,
+    revision: Revision,
+    create_revision: Revision,
+    version: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<LeaseId>,
+}
+
+/// `headers` are those of the request. The reply's headers reuse their memory.
+fn get_reply(
+    headers: HeaderMap,
+    key: &str,
+    found: &KeyValue,
+    date: Option<HeaderValue>,
+    here: &Leadership,
+) -> ApiResult {
+    let mut response = if conditions::is_unmodified(&headers, found.mod_revision, date.as_ref())? {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        response
+    } else if media::accepts(&headers, OCTETS) {
+        reply::bytes_in(headers, StatusCode::OK, HeaderValue::from_static(OCTETS), found.value.clone())
+    } else {
+        let (value, encoding) = value::show(&found.value);
+        let body = GetReply {
+            key,
+            value,
+            encoding,
+            node_role: here.role.as_str(),
+            revision: found.mod_revision,
+            create_revision: found.create_revision,
+            version: found.version,
+            lease: LeaseId::of_key(found),
+        };
+        let size = key.len() + found.value.len() + REPLY_OVERHEAD_BYTES;
+        reply::json_in(headers, StatusCode::OK, &body, size)
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::ETAG, reply::etag(found.mod_revision));
+    if let Some(date) = date {
+        headers.insert(header::LAST_MODIFIED, bellwether_api::passing(date));
+    }
+    // JSON and raw bytes have the same tag, so a cache must keep them apart.
+    headers.insert(header::VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
+}
+
+pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult {
+    let (key, ttl, lease) = (request.key()?, request.query.ttl(), request.query.lease());
+    if ttl.is_some() && lease.is_some() {
+        return Err(ApiError::invalid("a key has one lease: name it with lease, or let ttl make one"));
+    }
+    if request.headers.contains_key(header::CONTENT_RANGE) {
+        // The body is only a part of the value (RFC 9110, section 14.5).
+        return Err(ApiError::invalid(
+            "a PUT replaces the whole value: send all of it, without Content-Range",
+        ));
+    }
+
+    let (body, _share) = request.body(body).await?;
+    let permit = request.long_reads().acquire_for(body.len()).await?;
+    let is_raw = media::has_type(request.headers, OCTETS);
+    let body = if is_raw { body } else { value::without_mark(body) };
+    let sent = Sent::parse(is_raw, &body)?;
+    if let Some(permit) = permit {
+        permit.end(body.len()).await;
+    }
+
+    let put = PutKey { key: &key, value: sent.bytes(&body), lease, ttl };
+    let written = request.write(put).await?;
+    let (put, lease) = &written.result;
+    Ok(written.stamped(put_reply(std::mem::take(request.headers), &key, &sent, lease, put, written.ack)))
+}
+
+struct PutKey<'a> {
+    key: &'a str,
+    value: Bytes,
+    lease: Option<LeaseId>,
+    ttl: Option<TimeToLive>,
+}
+
+/// The lease of a key as far as its write knows it, and the time to live if the lease was granted for this key.
+#[derive(Debug, Default)]
+struct KeyLease {
+    id: Option<LeaseId>,
+    ttl_s: Option<i64>,
+}
+
+impl Write for PutKey<'_> {
+    type Result = (Written<PutDone>, KeyLease);
+
+    const TAKES_CONDITION: bool = true;
+    const NEEDS_RESULT: bool = false;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Self::Result>> {
+        let put = Put {
+            key: Bytes::copy_from_slice(self.key.as_bytes()),
+            value: self.value,
+            lease: self.lease.map_or(0, |lease| lease.0),
+            ignore_lease: self.ttl == Some(TimeToLive::Keep),
+            ..Put::default()
+        };
+        let (written, lease) = match self.ttl {
+            // On the heap, because otherwise every put would carry the state of three writes.
+            Some(TimeToLive::Seconds(ttl_s)) => Box::pin(put_with_new_lease(writer, put, ttl_s)).await?,
+            Some(TimeToLive::Keep) | None => {
+                let written = writer.session().put(put, writer.condition, writer.options).await?;
+                (written, KeyLease { id: self.lease, ttl_s: None })
+            }
+        };
+        Ok(Done::acknowledged(written, |done| done.revision).map(|written| (written, lease)))
+    }
+}
+
+async fn put_with_new_lease(
+    writer: &Writer<'_>,
+    put: Put,
+    ttl_s: i64,
+) -> Result<(Written<PutDone>, KeyLease)> {
+    let (session, options) = (writer.session(), writer.options);
+    let granting = WriteOptions { ack: Ack::Quorum, ..options };
+    let (id, granted) = session.for_part("lease").grant_lease(None, ttl_s, granting).await?;
+    let ttl_s = granted.applied()?.0.ttl_s;
+
+    let written = session.put(Put { lease: id, ..put }, writer.condition, options).await;
+    let is_unused = match &written {
+        // An earlier request with the same idempotency key may have put its key under this very lease.
+        Err(Error::Refused(Refusal::IdempotencyKeyReused | Refusal::AnswerTooLong { .. })) => false,
+        Err(Error::Refused(Refusal::Unauthorized(_))) => writer.keyed.is_none(),
+        Err(Error::ConditionFailed { .. } | Error::Refused(_)) => true,
+        Ok(_) | Err(_) => false,
+    };
+    // In case of doubt, the lease ends by itself.
+    if is_unused {
+        let _ = session.for_part("revocation").revoke_lease(id, options).await;
+    }
+    Ok((written?, KeyLease { id: Some(LeaseId(id)), ttl_s: Some(ttl_s) }))
+}
+
+pub async fn delete(request: &Request<'_>) -> ApiResult {
+    let key = request.key()?;
+    let written = request.write(DeleteKey(Bytes::copy_from_slice(key.as_bytes()))).await?;
+    Ok(written.stamped(delete_reply(&key, &written.result, written.ack)?))
+}
+
+struct DeleteKey(Bytes);
+
+impl Write for DeleteKey {
+    type Result = Written<Deleted>;
+
+    const TAKES_CONDITION: bool = true;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Self::Result>> {
+        let delete = Delete { range: KeyRange::One(self.0), prev_kv: false };
+        let written = writer.session().delete(delete, writer.condition, writer.options).await?;
+        Ok(Done::acknowledged(written, |done| done.revision))
+    }
+}
+
+/// A value as a PUT sent it. Borrows the request's body.
+enum Sent<'a> {
+    Json(&'a RawValue),
+    Raw { bytes: usize },
+}
+
+impl<'a> Sent<'a> {
+    fn parse(raw: bool, body: &'a Bytes) -> Result<Self, ApiError> {
+        let sent = if raw { Self::Raw { bytes: body.len() } } else { Self::Json(value::parse_json(body)?) };
+        if sent.len() > MAX_VALUE_BYTES { Err(ApiError::too_large()) } else { Ok(sent) }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Json(value) => value.get().len(),
+            Self::Raw { bytes } => *bytes,
+        }
+    }
+
+    /// The bytes to store. They share the body's memory.
+    fn bytes(&self, body: &Bytes) -> Bytes {
+        match self {
+            Self::Json(value) => body.slice_ref(value.get().as_bytes()),
+            Self::Raw { .. } => body.clone(),
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WriteReply<'a> {
+    success: bool,
+    key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<ShownValue<'_>>")]
+    value: Option<&'a RawValue>,
+    /// The length of a raw value, because the reply does not repeat raw values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
+    leader_id: &'a str,
+    ack: &'static str,
+    #[schemars(with = "Vec<String>")]
+    acked: &'a [MemberName],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<Revision>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    create_revision: Option<Revision>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<LeaseId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<i64>,
+}
+
+impl<'a> WriteReply<'a> {
+    fn new<T>(key: &'a str, written: &'a Written<T>, ack: Ack) -> Self {
+        Self {
+            success: true,
+            key,
+            value: None,
+            bytes: None,
+            leader_id: written.leader.as_str(),
+            ack: ack.as_str(),
+            acked: &written.acked,
+            revision: None,
+            create_revision: None,
+            version: None,
+            lease: None,
+            ttl: None,
+        }
+    }
+}
+
+fn put_reply(
+    headers: HeaderMap,
+    key: &str,
+    sent: &Sent<'_>,
+    lease: &KeyLease,
+    written: &Written<PutDone>,
+    ack: Ack,
+) -> Response<Body> {
+    let mut body = WriteReply::new(key, written, ack);
+    match sent {
+        Sent::Json(value) => body.value = Some(value),
+        Sent::Raw { bytes } => body.bytes = Some(*bytes),
+    }
+    (body.lease, body.ttl) = (lease.id, lease.ttl_s);
+    // With `ack=leader`, the write is not applied yet, so its revision is unknown.
+    if let Some(done) = &written.reply {
+        body.revision = Some(done.revision);
+        body.create_revision = Some(done.create_revision);
+        body.version = Some(done.version);
+    }
+    let size = key.len() + sent.len() + REPLY_OVERHEAD_BYTES;
+    let mut response = reply::json_in(headers, StatusCode::OK, &body, size);
+    if let Some(revision) = body.revision {
+        response.headers_mut().insert(header::ETAG, reply::etag(revision));
+    }
+    response
+}
+
+fn delete_reply(key: &str, written: &Written<Deleted>, ack: Ack) -> ApiResult {
+    match &written.reply {
+        Some(Deleted { deleted: 0, .. }) => Err(ApiError::key_not_found(key)),
+        Some(Deleted { revision, .. }) => {
+            let body = WriteReply { revision: Some(*revision), ..WriteReply::new(key, written, ack) };
+            Ok(reply::json(StatusCode::OK, &body))
+        }
+        None => Err(ApiError::unexpected("a deletion was answered before it was applied")),
+    }
+}
+
+#[cfg(test)]
+#[path = "one_tests.rs"]
+mod tests;

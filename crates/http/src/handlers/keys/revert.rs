@@ -1,0 +1,141 @@
+//! `/v1/revert`: `GET` shows a part of the difference between a prefix and its earlier state, and `POST` writes
+//! that part. The node's session has the rules, so the command line and the page only loop over the parts.
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::lease::LeaseId;
+use crate::reply::value;
+use crate::request::params::{ALL, PREFIX, REVISION, SINCE};
+use crate::request::write::{Done, Write, Writer};
+use crate::request::{Request, range};
+use bellwether_api::long_reads::LongReadQueue;
+use bellwether_base::error::Result;
+use bellwether_base::types::Revision;
+use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery};
+
+#[derive(Serialize, JsonSchema)]
+pub struct RevertReply {
+    /// The revision that the old state is compared with. Pass it on in all further requests.
+    since: Revision,
+    /// The value of `cursor` for the next part, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+    changes: Vec<RevertRow>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevertRow {
+    /// `restore`, `change` or `delete`. With `lease-gone` and `conflict`, the key stays as it is.
+    action: &'static str,
+    key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<&'static str>,
+    /// An excerpt of the value at `since`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<String>,
+    /// An excerpt of the value at `revision`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<String>,
+    /// The key's lease at `revision`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<LeaseId>,
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let _entered = request.long_reads().enter()?;
+    let query = asked(request).await?;
+    let target = query.target;
+    let part = request.session.plan_revert(query, request.long_reads(), request.timeout()).await?;
+    Ok(request.reply(&RevertReply::of(request, target, &part).await?))
+}
+
+struct Revert<'a>(RevertQuery, &'a LongReadQueue);
+
+impl Write for Revert<'_> {
+    type Result = RevertPart;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<RevertPart>> {
+        let (part, revision) = writer.session().revert(self.0, self.1, writer.options).await?;
+        Ok(Done::at(revision, part))
+    }
+}
+
+pub async fn post(request: &Request<'_>) -> ApiResult {
+    if request.query.number(SINCE).is_none() {
+        return Err(
+            ApiError::invalid("the parameter since is missing").with_hint("GET /v1/revert returns it")
+        );
+    }
+    if request.query.text(PREFIX).unwrap_or_default().is_empty() != request.query.flag(ALL) {
+        let hint = "name them with prefix; all=true alone reverts all keys";
+        return Err(ApiError::invalid("which keys?").with_hint(hint));
+    }
+
+    let _entered = request.long_reads().enter()?;
+    let query = asked(request).await?;
+    let target = query.target;
+    let written = request.write(Revert(query, request.long_reads())).await?;
+    // The part is written, so a failure to name the next one must not say that nothing has changed.
+    let reply = RevertReply::of(request, target, &written.result).await.map_err(ApiError::after_write)?;
+    Ok(written.reply(&reply))
+}
+
+async fn asked(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
+    let missing =
+        || ApiError::invalid("the parameter revision is missing").with_hint("GET /v1/revision finds it");
+    let target = request.query.number(REVISION).ok_or_else(missing)?;
+
+    let prefix = request.query.text(PREFIX).unwrap_or_default();
+    let mut range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
+    if let Some(first) = request.cursor_in(&range).await? {
+        range = range.starting_at(&first);
+    }
+    Ok(RevertQuery { range, target, since: request.query.number(SINCE) })
+}
+
+impl RevertReply {
+    async fn of(request: &Request<'_>, target: Revision, part: &RevertPart) -> Result<Self, ApiError> {
+        let next = match &part.next {
+            Some(key) => Some(request.cursor_of(key, &[part.since, target]).await?),
+            None => None,
+        };
+        Ok(Self { since: part.since, next, changes: part.differences.iter().map(RevertRow::of).collect() })
+    }
+}
+
+/// Excerpts of the present and the old value, from which a reader can see what changes.
+fn excerpts(Difference { at_since, at_target, .. }: &Difference) -> [Option<String>; 2] {
+    match (at_since, at_target) {
+        (Some(from), Some(to)) if from.value != to.value => value::excerpts(&from.value, &to.value).map(Some),
+        (Some(from), Some(to)) => {
+            let lease = LeaseId::of_key(from).map_or("no lease".to_owned(), |lease| format!("lease {lease}"));
+            [Some(format!("{} ({lease})", value::excerpt(&from.value))), Some(value::excerpt(&to.value))]
+        }
+        _ => [at_since, at_target].map(|kv| kv.as_ref().map(|kv| value::excerpt(&kv.value))),
+    }
+}
+
+impl RevertRow {
+    fn of(difference: &Difference) -> Self {
+        let (key, key_encoding) = value::show_key(&difference.key);
+        let [from, to] = excerpts(difference);
+        Self {
+            action: match difference.action {
+                RevertAction::Restore => "restore",
+                RevertAction::Change => "change",
+                RevertAction::Delete => "delete",
+                RevertAction::LeaseGone => "lease-gone",
+                RevertAction::Conflict => "conflict",
+            },
+            key: key.into_owned(),
+            key_encoding,
+            from,
+            to,
+            lease: difference.at_target.as_ref().and_then(LeaseId::of_key),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `GET /v1/revision`: the revision that the store had at a time, and the time of a revision.
+
+use chrono::{DateTime, Utc};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::at::At;
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::time;
+use crate::request::Request;
+use crate::request::params::AT;
+use bellwether_base::env::panics;
+use bellwether_base::error::Error;
+use bellwether_base::types::Revision;
+use bellwether_node::session::Timeline;
+use bellwether_node::session::ops::NoRevision;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevisionReply {
+    /// The newest revision whose recorded time is not after the time that was asked for.
+    revision: Revision,
+    /// The time of `revision` on the leader's clock, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+    /// The revisions after this one may have been made just after the time that was asked for.
+    earliest_revision: Revision,
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let session = request.session;
+    let timeline = session.timeline(request.timeout()).await?;
+    let now = DateTime::from_timestamp_millis(timeline.now_ms.cast_signed()).unwrap_or_default();
+    let text = request.query.text(AT).unwrap_or("now");
+    let at = panics::parse(|| At::parse(text, now, None::<&Utc>))?.map_err(ApiError::invalid)?;
+
+    let (earliest_revision, revision) = match at {
+        At::Revision(revision) => readable(&timeline, revision).map(|()| (revision, revision))?,
+        // No clock is needed for that, so none can be wrong.
+        At::Ago(ago) if ago.is_zero() => (timeline.newest, timeline.newest),
+        At::Ago(ago) => {
+            check_clock(&timeline, session.time_of(timeline.newest))?;
+            at_time(
+                &timeline,
+                timeline.now_ms.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
+            )?
+        }
+        At::Time(time) => at_time(&timeline, time.timestamp_millis().try_into().unwrap_or(0))?,
+    };
+    Ok(request.reply(&RevisionReply {
+        revision,
+        time: session.time_of(revision).map(time),
+        earliest_revision,
+    }))
+}
+
+/// A relative time counts from this node's clock, so that must agree with the clock of the last write.
+fn check_clock(timeline: &Timeline<'_>, written_ms: Option<u64>) -> Result<(), ApiError> {
+    let Some(written_ms) = written_ms.filter(|ms| timeline.is_future(*ms)) else { return Ok(()) };
+    let (written, now) = (time(written_ms), time(timeline.now_ms));
+    Err(ApiError::invalid("the time is ambiguous, because a clock is or was wrong").with_hint(format!(
+        "the last write has the time {written}, but it is {now} on this node; use a revision, as `bellwether history KEY` lists them"
+    )))
+}
+
+fn readable(timeline: &Timeline<'_>, asked: Revision) -> Result<(), ApiError> {
+    let current = timeline.newest;
+    if asked > current {
+        let hint = format!("the store is at revision {current}; for seconds since 1970, write @{asked}");
+        return Err(ApiError::from(Error::FutureRevision { asked, current }).with_hint(hint));
+    }
+    if asked < timeline.oldest { Err(too_old(timeline, &format!("revision {asked}"))) } else { Ok(()) }
+}
+
+fn at_time(timeline: &Timeline<'_>, time_ms: u64) -> Result<(Revision, Revision), ApiError> {
+    if timeline.is_future(time_ms) {
+        let hint = format!("it is {} now; check the date and the time zone", time(timeline.now_ms));
+        return Err(ApiError::invalid("the time is in the future").with_hint(hint));
+    }
+    timeline.locate(time_ms).map_err(|why| match why {
+        NoRevision::TooOld => too_old(timeline, &time(time_ms)),
+        NoRevision::Ambiguous(first, last) => {
+            ApiError::invalid("the time is ambiguous, because a clock is or was wrong").with_hint(format!(
+                "at {}, the store was at a revision from {first} to {last}; use one of them, as `bellwether history KEY` lists them",
+                time(time_ms)
+            ))
+        }
+    })
+}
+
+fn too_old(timeline: &Timeline<'_>, asked: &str) -> ApiError {
+    let oldest = timeline.oldest;
+    let available = match timeline.oldest_time() {
+        // Rounded up, because the time must be accepted when it is pasted.
+        Some((revision, time_ms)) => {
+            let first = time(time_ms.next_multiple_of(1000));
+            let before =
+                (revision > oldest).then(|| format!("; revision {} is the state before it", revision - 1));
+            format!("the oldest available time is {first}, revision {revision}{}", before.unwrap_or_default())
+        }
+        None => format!("no change has a recorded time yet, and the oldest revision is {oldest}"),
+    };
+    let refusal = ApiError::from(Error::Compacted { asked: 0, oldest });
+    refusal.with_hint(format!("{asked} is before the history begins; {available}"))
+}

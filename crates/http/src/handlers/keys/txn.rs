@@ -1,0 +1,441 @@
+//! `POST /v1/txn`: several operations at one revision, under conditions.
+//!
+//! Example: `{"if":[{"key":"a","revision":4}],"then":[{"put":"a","value":1}],"else":[{"get":"a"}]}` replaces `a`
+//! only if it was last written at revision 4, and otherwise reads it.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::lease::LeaseId;
+use crate::reply::rows::Row;
+use crate::reply::value::{self, Encoding, ShownValue};
+use crate::request::params::MAX_ROWS;
+use crate::request::write::{Done, Write, Writer};
+use crate::request::{Request, range};
+use bellwether_api::RequestBody;
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
+use bellwether_api::long_reads::LongReadQueue;
+use bellwether_base::env::panics;
+use bellwether_base::error::Result;
+use bellwether_base::types::Revision;
+use bellwether_node::session::ReadOptions;
+use bellwether_node::session::ops::{
+    Compare, Comparison, Delete, KeyRange, Put, RangeQuery, Txn, TxnDone, TxnOp, TxnReply, With,
+};
+
+/// The body of a request.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Asked<'a> {
+    #[serde(borrow, default)]
+    r#if: Vec<Condition<'a>>,
+    #[serde(borrow, default)]
+    then: Vec<Operation<'a>>,
+    #[serde(borrow, default)]
+    r#else: Vec<Operation<'a>>,
+}
+
+/// A comparison of one property of a key.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Condition<'a> {
+    #[serde(borrow)]
+    key: Cow<'a, str>,
+    #[serde(default)]
+    is: Is,
+    exists: Option<bool>,
+    revision: Option<u64>,
+    create_revision: Option<u64>,
+    version: Option<u64>,
+    /// `null`: the key has no lease.
+    #[serde(default, deserialize_with = "present")]
+    lease: Option<Option<LeaseId>>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    value: Option<&'a RawValue>,
+    encoding: Option<Encoding>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+enum Is {
+    #[default]
+    #[serde(rename = "=")]
+    Equal,
+    #[serde(rename = "!=")]
+    NotEqual,
+    #[serde(rename = "<")]
+    Less,
+    #[serde(rename = ">")]
+    Greater,
+}
+
+/// One of five operations. Only a `put` has the last three fields.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Operation<'a> {
+    #[serde(borrow)]
+    put: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    delete: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    delete_prefix: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    get: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    get_prefix: Option<Cow<'a, str>>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    value: Option<&'a RawValue>,
+    encoding: Option<Encoding>,
+    lease: Option<LeaseId>,
+}
+
+/// An operation with the fields that belong to it.
+#[derive(Clone, Copy)]
+enum Step<'a> {
+    Put { key: &'a str, value: &'a RawValue },
+    Delete(&'a str),
+    DeletePrefix(&'a str),
+    Get(&'a str),
+    GetPrefix(&'a str),
+}
+
+/// Keeps apart a missing field and `null`, which is a value like others.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+fn key_of(key: &str) -> Result<Bytes, ApiError> {
+    match key.len() {
+        1..=MAX_KEY_BYTES => Ok(Bytes::copy_from_slice(key.as_bytes())),
+        bytes => {
+            Err(ApiError::invalid(format!("a key has 1 to {MAX_KEY_BYTES} bytes, and this one {bytes}")))
+        }
+    }
+}
+
+impl Condition<'_> {
+    fn compare(&self) -> Result<Compare, ApiError> {
+        let raw = |value| value::stored(value, self.encoding.unwrap_or_default()).map(With::Value);
+        // No revision comes near the largest number.
+        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        let given = [
+            // A key that does not exist has the version 0.
+            self.exists.map(|_| Ok(With::Version(0))),
+            self.revision.map(|number| Ok(With::ModRevision(signed(number)))),
+            self.create_revision.map(|number| Ok(With::CreateRevision(signed(number)))),
+            self.version.map(|number| Ok(With::Version(signed(number)))),
+            self.lease.map(|lease| Ok(With::Lease(lease.map_or(0, |lease| lease.0)))),
+            self.value.map(raw),
+        ];
+        let mut given = given.into_iter().flatten();
+        let (Some(with), None) = (given.next(), given.next()) else {
+            return Err(ApiError::invalid(format!(
+                "the condition for key {:?} needs exactly one of exists, revision, createRevision, version, value and lease",
+                self.key
+            )));
+        };
+        let comparison = match (self.exists, self.is) {
+            (Some(exists), Is::Equal) => {
+                if exists {
+                    Comparison::NotEqual
+                } else {
+                    Comparison::Equal
+                }
+            }
+            (Some(_), _) => return Err(ApiError::invalid("exists has no other \"is\" than \"=\"")),
+            (None, Is::Equal) => Comparison::Equal,
+            (None, Is::NotEqual) => Comparison::NotEqual,
+            (None, Is::Less) => Comparison::Less,
+            (None, Is::Greater) => Comparison::Greater,
+        };
+        Ok(Compare { range: KeyRange::One(key_of(&self.key)?), comparison, with: with? })
+    }
+}
+
+impl Operation<'_> {
+    fn step(&self) -> Result<Step<'_>, ApiError> {
+        let keys = [&self.put, &self.delete, &self.delete_prefix, &self.get, &self.get_prefix];
+        let extra = self.value.is_some() || self.encoding.is_some() || self.lease.is_some();
+        let [put, delete, delete_prefix, get, get_prefix] = keys.map(Option::as_deref);
+        match (put, self.value, delete.or(delete_prefix).or(get).or(get_prefix)) {
+            _ if keys.iter().filter(|key| key.is_some()).count() != 1 => Err(ApiError::invalid(
+                "an operation has exactly one of put, delete, deletePrefix, get and getPrefix",
+            )),
+            (Some(key), Some(value), _) => Ok(Step::Put { key, value }),
+            (Some(key), None, _) => Err(ApiError::invalid(format!("the put of key {key:?} has no value"))),
+            _ if extra => Err(ApiError::invalid("only a put has value, encoding or lease")),
+            (None, _, Some(key)) if delete.is_some() => Ok(Step::Delete(key)),
+            (None, _, Some(prefix)) if delete_prefix.is_some() => Ok(Step::DeletePrefix(prefix)),
+            (None, _, Some(key)) if get.is_some() => Ok(Step::Get(key)),
+            (None, _, prefix) => Ok(Step::GetPrefix(prefix.unwrap_or_default())),
+        }
+    }
+
+    fn operation(&self) -> Result<TxnOp, ApiError> {
+        let delete = |range| TxnOp::Delete(Delete { range, prev_kv: false });
+        Ok(match self.step()? {
+            Step::Put { key, value } => TxnOp::Put(Put {
+                key: key_of(key)?,
+                value: value::stored(value, self.encoding.unwrap_or_default())?,
+                lease: self.lease.map_or(0, |lease| lease.0),
+                ..Put::default()
+            }),
+            Step::Delete(key) => delete(KeyRange::One(key_of(key)?)),
+            Step::DeletePrefix("") => {
+                let hint = "DELETE /v1/keys?all=true deletes all keys";
+                return Err(ApiError::invalid("deletePrefix is empty").with_hint(hint));
+            }
+            Step::DeletePrefix(prefix) => delete(range::of_prefix(key_of(prefix)?)),
+            Step::Get(key) => {
+                TxnOp::Range(RangeQuery { range: KeyRange::One(key_of(key)?), ..RangeQuery::default() })
+            }
+            Step::GetPrefix(prefix) => {
+                let range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
+                TxnOp::Range(RangeQuery { range, limit: MAX_ROWS as usize, ..RangeQuery::default() })
+            }
+        })
+    }
+}
+
+impl<'a> Asked<'a> {
+    fn parse(body: &'a Bytes) -> Result<Self, ApiError> {
+        let json = value::parse_json(body)?;
+        panics::parse(|| serde_json::from_str(json.get()))?
+            .map_err(|error| ApiError::invalid(error.to_string()))
+    }
+
+    fn txn(&self) -> Result<Txn, ApiError> {
+        if self.r#if.len().max(self.then.len()).max(self.r#else.len()) > MAX_TXN_OPS {
+            let why = format!(
+                "a transaction has at most {MAX_TXN_OPS} conditions, and as many operations in each branch"
+            );
+            return Err(ApiError::invalid(why));
+        }
+        let branch = |operations: &[Operation<'_>]| -> Result<Vec<TxnOp>, ApiError> {
+            let operations = operations.iter().map(Operation::operation).collect::<Result<Vec<_>, _>>()?;
+            changes_each_key_once(&operations)?;
+            Ok(operations)
+        };
+        let compares = self.r#if.iter().map(Condition::compare).collect::<Result<_, _>>()?;
+        Ok(Txn { compares, success: branch(&self.then)?, failure: branch(&self.r#else)? })
+    }
+}
+
+/// All changes of a transaction have the same revision, and a key has one value at each revision.
+fn changes_each_key_once(operations: &[TxnOp]) -> Result<(), ApiError> {
+    let deletes = |key: &Bytes| {
+        operations.iter().any(|other| matches!(other, TxnOp::Delete(delete) if delete.range.contains(key)))
+    };
+    let mut written = BTreeSet::new();
+    for operation in operations {
+        if let TxnOp::Put(Put { key, .. }) = operation
+            && (!written.insert(key) || deletes(key))
+        {
+            let key = String::from_utf8_lossy(key);
+            return Err(ApiError::invalid(format!("a transaction can change key {key:?} only once")));
+        }
+    }
+    Ok(())
+}
+
+fn only_reads(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| matches!(operation, TxnOp::Range(_)))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct Reply<'a> {
+    succeeded: bool,
+    revision: Revision,
+    results: Vec<OperationResult<'a>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+pub enum OperationResult<'a> {
+    Put {
+        put: &'a str,
+        revision: Revision,
+        create_revision: Revision,
+        version: u64,
+    },
+    Delete {
+        delete: &'a str,
+        deleted: u64,
+    },
+    DeletePrefix {
+        delete_prefix: &'a str,
+        deleted: u64,
+    },
+    Absent {
+        get: &'a str,
+        exists: bool,
+    },
+    Get {
+        get: &'a str,
+        exists: bool,
+        value: ShownValue<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        encoding: Option<&'static str>,
+        revision: Revision,
+        create_revision: Revision,
+        version: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lease: Option<LeaseId>,
+    },
+    GetPrefix {
+        get_prefix: &'a str,
+        count: usize,
+        more: bool,
+        keys: Vec<Row<'a>>,
+    },
+}
+
+fn result<'a>(operation: &'a Operation<'_>, reply: &'a TxnReply) -> Result<OperationResult<'a>, ApiError> {
+    Ok(match (operation.step()?, reply) {
+        (Step::Put { key, .. }, TxnReply::Put(done)) => OperationResult::Put {
+            put: key,
+            revision: done.revision,
+            create_revision: done.create_revision,
+            version: done.version,
+        },
+        (Step::Delete(key), TxnReply::Deleted(done)) => {
+            OperationResult::Delete { delete: key, deleted: done.deleted }
+        }
+        (Step::DeletePrefix(prefix), TxnReply::Deleted(done)) => {
+            OperationResult::DeletePrefix { delete_prefix: prefix, deleted: done.deleted }
+        }
+        (Step::Get(key), TxnReply::Range(found)) => match found.kvs.first() {
+            None => OperationResult::Absent { get: key, exists: false },
+            Some(kv) => {
+                let (value, encoding) = value::show(&kv.value);
+                OperationResult::Get {
+                    get: key,
+                    exists: true,
+                    value,
+                    encoding,
+                    revision: kv.mod_revision,
+                    create_revision: kv.create_revision,
+                    version: kv.version,
+                    lease: LeaseId::of_key(kv),
+                }
+            }
+        },
+        (Step::GetPrefix(prefix), TxnReply::Range(found)) => OperationResult::GetPrefix {
+            get_prefix: prefix,
+            count: found.count,
+            more: found.more,
+            keys: found.kvs.iter().map(|kv| Row::of(kv, false)).collect(),
+        },
+        _ => return Err(ApiError::unexpected("a transaction was answered with other operations")),
+    })
+}
+
+struct Transaction<'a>(Txn, &'a LongReadQueue);
+
+impl Write for Transaction<'_> {
+    type Result = TxnDone;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<TxnDone>> {
+        let Transaction(txn, long_reads) = self;
+        if only_reads(&txn) {
+            // It needs no entry in the log, so any node can answer it.
+            let options = ReadOptions::newest(false, writer.options.timeout);
+            let done = writer.unkeyed.read_txn(txn, long_reads, options).await?;
+            return Ok(Done::at(done.revision, done));
+        }
+        Done::applied(writer.session().txn(txn, writer.options).await?, |it| it.revision)
+    }
+}
+
+pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+    let (body, _share) = request.body(body).await?;
+    let permit = request.long_reads().acquire_for(body.len()).await?;
+    let body = value::without_mark(body);
+    let asked = Asked::parse(&body)?;
+    let txn = panics::parse(|| asked.txn())??;
+    drop(permit);
+
+    let written = request.write(Transaction(txn, request.long_reads())).await?;
+
+    let TxnDone { revision, succeeded, ref replies } = written.result;
+    let branch = if succeeded { &asked.then } else { &asked.r#else };
+    let results = branch.iter().zip(replies).map(|(asked, reply)| result(asked, reply));
+    Ok(written.reply(&Reply { succeeded, revision, results: results.collect::<Result<_, _>>()? }))
+}
+
+/// Whether a body is a valid transaction.
+#[cfg(test)]
+pub fn check(body: &Bytes) -> Result<(), ApiError> {
+    Asked::parse(body)?.txn().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn txn(body: &str) -> Result<Txn, ApiError> {
+        let body = Bytes::copy_from_slice(body.as_bytes());
+        Asked::parse(&body)?.txn()
+    }
+
+    #[test]
+    fn conditions_and_operations() {
+        let asked = r#"{
+            "if": [{"key":"a","revision":4}, {"key":"b","exists":false}, {"key":"c","value":null},
+                   {"key":"d","is":">","version":2}, {"key":"e","lease":null}],
+            "then": [{"put":"a","value": null}, {"put":"t","value":"x y","encoding":"text"}, {"delete":"b"},
+                     {"deletePrefix":"tmp/"}, {"get":"c"}, {"getPrefix":""}]
+        }"#;
+        let txn = txn(asked).expect("valid");
+        let compares: Vec<_> = txn.compares.iter().map(|it| (it.comparison, it.with.clone())).collect();
+        let expected = [
+            (Comparison::Equal, With::ModRevision(4)),
+            (Comparison::Equal, With::Version(0)),
+            (Comparison::Equal, With::Value("null".into())),
+            (Comparison::Greater, With::Version(2)),
+            (Comparison::Equal, With::Lease(0)),
+        ];
+        assert_eq!(compares, expected);
+        let values = txn.success.iter().filter_map(|operation| match operation {
+            TxnOp::Put(put) => Some(&put.value[..]),
+            _ => None,
+        });
+        assert_eq!(values.collect::<Vec<_>>(), [&b"null"[..], b"x y"]);
+        assert_eq!(txn.success.len(), 6);
+        assert!(!only_reads(&txn));
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        let many = format!(r#"{{"then":[{}{{"get":"a"}}]}}"#, r#"{"get":"a"},"#.repeat(MAX_TXN_OPS));
+        for (body, says) in [
+            (r#"{"when":[]}"#, "`if`, `then`, `else`"),
+            (r#"{"if":[{"key":"a","rev":1}]}"#, "createRevision"),
+            (r#"{"if":[{"key":"a"}]}"#, "exactly one of"),
+            (r#"{"if":[{"key":"a","version":1,"exists":true}]}"#, "exactly one of"),
+            (r#"{"if":[{"key":"a","exists":true,"is":"<"}]}"#, "exists"),
+            (r#"{"if":[{"key":"","exists":true}]}"#, "1 to 4096 bytes"),
+            (r#"{"if":[{"key":"a","lease":"none"}]}"#, "hexadecimal"),
+            (r#"{"then":[{"put":"a"}]}"#, "no value"),
+            (r#"{"then":[{"get":"a","delete":"a"}]}"#, "exactly one of"),
+            (r#"{"then":[{}]}"#, "exactly one of"),
+            (r#"{"then":[{"get":"a","value":1}]}"#, "only a put"),
+            (r#"{"then":[{"put":"a","value":1,"encoding":"text"}]}"#, "string"),
+            (r#"{"then":[{"put":"a","value":"?","encoding":"base64"}]}"#, "base64"),
+            (r#"{"then":[{"deletePrefix":""}]}"#, "empty"),
+            (r#"{"then":[{"put":"a","value":1},{"put":"a","value":2}]}"#, "only once"),
+            (r#"{"then":[{"put":"ab","value":1},{"deletePrefix":"a"}]}"#, "only once"),
+            (&many, "at most 128"),
+            ("[", "Invalid JSON"),
+        ] {
+            let error = txn(body).expect_err(body);
+            assert!(error.text().contains(says), "{body}: {}", error.text());
+        }
+        assert!(txn(r#"{"then":[{"put":"a","value":1}],"else":[{"put":"a","value":2}]}"#).is_ok());
+    }
+}

@@ -1,0 +1,99 @@
+//! `GET /v1/usage`: what fills the store, by the first part of the keys, like `du` for files.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::value;
+use crate::request::params::PREFIX;
+use crate::request::{Request, range};
+use bellwether_base::types::Revision;
+use bellwether_node::session::ops::{Pace, RangeQuery};
+
+/// Limit of parts in a reply. People do not read more, and the reply would grow with the number of keys.
+const MAX_PARTS: usize = 10_000;
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    keys: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct UsagePart {
+    prefix: String,
+    keys: u64,
+    /// The size of the keys and their current values, without the history.
+    bytes: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct UsageReply {
+    revision: Revision,
+    keys: u64,
+    bytes: u64,
+    /// The parts, with the largest first.
+    parts: Vec<UsagePart>,
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let (prefix, long_reads) = (request.query.text(PREFIX).unwrap_or_default(), request.long_reads());
+    let range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
+    let mut read =
+        request.session.range(RangeQuery { range, ..RangeQuery::default() }, request.read_options()).await?;
+
+    let _entered = long_reads.enter()?;
+    let (mut all, mut found) = (Usage::default(), BTreeMap::<Bytes, Usage>::new());
+    while read
+        .step(|kv| {
+            let bytes = (kv.key.len() + kv.value.len()) as u64;
+            let part = found.entry(kv.key.slice(..part_end(&kv.key, prefix.len()))).or_default();
+            for usage in [part, &mut all] {
+                *usage = Usage { keys: usage.keys + 1, bytes: usage.bytes + bytes };
+            }
+        })
+        .map_err(|error| error.at(None))?
+    {
+        if found.len() > MAX_PARTS {
+            let why = format!("there are more than {MAX_PARTS} prefixes");
+            return Err(ApiError::invalid(why).with_hint("use a longer prefix"));
+        }
+        long_reads.next_step().await;
+    }
+
+    let part = |(prefix, Usage { keys, bytes }): (Bytes, Usage)| UsagePart {
+        prefix: value::show_key(&prefix).0.into_owned(),
+        keys,
+        bytes,
+    };
+    let mut parts: Vec<UsagePart> = found.into_iter().map(part).collect();
+    parts.sort_by_key(|part| std::cmp::Reverse(part.bytes));
+    let body = UsageReply { revision: read.revision(), keys: all.keys, bytes: all.bytes, parts };
+    Ok(request.reply(&body))
+}
+
+/// Where the key's part ends: after the next slash behind the prefix. A key without such a slash belongs to
+/// the prefix itself, as a file belongs to its directory. A slash at the very start of a key ends no part.
+fn part_end(key: &[u8], prefix: usize) -> usize {
+    let start = prefix.max(1).min(key.len());
+    key[start..].iter().position(|byte| *byte == b'/').map_or(prefix, |at| start + at + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_grouped_as_files_in_directories() {
+        let part = |key: &'static str, prefix| &key[..part_end(key.as_bytes(), prefix)];
+        assert_eq!(part("app/db/url", 0), "app/");
+        assert_eq!(part("/registry/pods/a", 0), "/registry/");
+        assert_eq!(part("/registry/pods/a", 10), "/registry/pods/");
+        assert_eq!(part("name", 0), "");
+        assert_eq!(part("app/name", 4), "app/");
+        assert_eq!(part("/", 0), "");
+    }
+}

@@ -1,0 +1,346 @@
+//! `GET /v1/watch`: the changes of some keys, as server-sent events.
+//!
+//! One event has all changes of one revision, and its id is that revision. So a client that comes back with
+//! the last id that it saw misses nothing and gets nothing twice, also on another node. The events come from
+//! the same watches as those of etcd's clients (the node's `watch`), so a client that does not read costs no memory.
+//!
+//! Example: a client has seen revision 7 when its node ends. It asks another node with `Last-Event-ID: 7`, and
+//! gets the changes from revision 8 on. If that node is at revision 5, the stream is silent until it has
+//! revision 8.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{FutureExt, Stream, stream};
+use http::HeaderMap;
+use prost::Message;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::events as sse;
+use crate::reply::rows::{ChangeRow, Row};
+use crate::request::params::{INITIAL, SINCE};
+use crate::request::{Request, media, range};
+use bellwether_api::long_reads::LongReadQueue;
+use bellwether_base::error::Error;
+use bellwether_base::types::{Consistency, Revision};
+use bellwether_etcd_api::mvccpb::Event;
+use bellwether_etcd_api::mvccpb::event::EventType;
+use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
+use bellwether_node::session::{ReadOptions, Session, WatchEvent, Watches};
+use bellwether_node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+
+/// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
+/// longer, usually for a minute.
+pub const HEARTBEAT: Duration = Duration::from_secs(10);
+/// The pause that a client should make when this node has no room for its watch.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let permit = request.shared.long_calls.enter()?;
+    let (session, range) = (request.session, range::of(&request.query)?);
+    let cursor = cursor(request.query.number(SINCE), request.headers)?;
+    if let Some(seen) = cursor.filter(|_| request.headers.contains_key(sse::LAST_EVENT_ID)) {
+        check_seen(request, seen).await?;
+    }
+
+    let (initial, long_reads) = (request.query.flag(INITIAL), request.shared.long_reads.clone());
+    let mut watching = Watching::begin(session, range, cursor, initial, long_reads).await?;
+    if watching.present.is_none() && media::accepts(request.headers, "text/event-stream") {
+        // Without a cursor, a browser that loses the connection before the first event would miss changes.
+        watching.ready.splice(..0, sse::cursor(watching.began_after));
+    }
+    Ok(sse::reply(session, permit, watching.texts()))
+}
+
+/// Refuses a client that has seen a revision which this cluster has never had. Its stream would be silent until the
+/// cluster gets there. A browser cannot name the cluster from which it has its id.
+async fn check_seen(request: &Request<'_>, seen: Revision) -> Result<(), ApiError> {
+    let session = request.session;
+    if seen <= session.revision() {
+        return Ok(());
+    }
+
+    // This node may only be behind. If it cannot find out, its stream soon ends for lack of a leader.
+    let options = ReadOptions { awaits_leader: false, ..ReadOptions::newest(false, request.timeout()) };
+    let is_newest = session.readable(options).await.is_ok();
+    let newest = session.revision();
+    if !is_newest || seen <= newest {
+        return Ok(());
+    }
+    let hint = format!(
+        "revision {seen} is from another cluster, because this one is at {newest}; read the keys again"
+    );
+    Err(ApiError::from(Error::Compacted { asked: seen, oldest: newest + 1 }).with_hint(hint))
+}
+
+/// Returns when there is a change of these keys after the revision, and at the latest after `wait`.
+pub async fn changed(
+    session: &Session,
+    range: KeyRange,
+    after: Revision,
+    wait: Duration,
+) -> Result<(), ApiError> {
+    let mut watches = session.watch(session.config().request_timeout).await?;
+    watches.create(session, spec(range, Some(after)))?.map_err(refused)?;
+    // The reason for the end does not matter: the client learns everything from the next read.
+    let _ = tokio::time::timeout(wait, watches.next()).await;
+    Ok(())
+}
+
+/// The revision after which the stream begins. Browsers send the header when they come back.
+fn cursor(since: Option<Revision>, headers: &HeaderMap) -> Result<Option<Revision>, ApiError> {
+    let Some(id) = headers.get(sse::LAST_EVENT_ID) else { return Ok(since) };
+    if id == sse::FROM_THE_PRESENT {
+        return Ok(None);
+    }
+    let revision = id.to_str().ok().and_then(|id| id.parse().ok());
+    let invalid = || ApiError::invalid("Last-Event-ID must be the id of an event, which is a revision");
+    revision.map(Some).ok_or_else(invalid)
+}
+
+fn spec(range: KeyRange, after: Option<Revision>) -> WatchSpec {
+    let subject = Subject { range, puts: true, deletes: true, previous: false };
+    WatchSpec { id: None, subject, start: after.map(|after| after.saturating_add(1)), progress: false }
+}
+
+fn refused(why: RefusedWatch) -> ApiError {
+    match why {
+        RefusedWatch::NoKeys => ApiError::invalid("the range has no keys: end must come after start"),
+        other => Error::Overloaded { why: other.to_string(), retry_after: RETRY_AFTER }.into(),
+    }
+}
+
+fn ended(why: Ended) -> ApiError {
+    match why {
+        Ended::Stopping => Error::Stopping.into(),
+        Ended::StateDiffers => Error::StateDiffers { why: "this node is in alarm".to_owned() }.into(),
+        Ended::LoggedOut => Error::from(Unauthorized::UserEmpty).into(),
+    }
+}
+
+/// One client's stream.
+struct Watching {
+    session: Session,
+    watches: Watches,
+    /// With `initial=true`: the present keys that the client has not got yet.
+    present: Option<RangeRead>,
+    /// Text that is ready to be sent.
+    ready: Vec<u8>,
+    /// The stream has the changes after this revision.
+    began_after: Revision,
+    /// The client has been given all changes up to this revision.
+    seen: Revision,
+    spoke_at: Instant,
+    long_reads: Arc<LongReadQueue>,
+}
+
+/// The changes of one revision.
+#[derive(Serialize)]
+struct RevisionEvent<'a> {
+    revision: Revision,
+    changes: Vec<ChangeRow<'a>>,
+}
+
+#[derive(Serialize)]
+struct CurrentEvent {
+    revision: Revision,
+}
+
+impl Watching {
+    async fn begin(
+        session: &Session,
+        range: KeyRange,
+        cursor: Option<Revision>,
+        initial: bool,
+        long_reads: Arc<LongReadQueue>,
+    ) -> Result<Self, ApiError> {
+        let timeout = session.config().request_timeout;
+        let mut watches = session.watch(timeout).await?;
+        let present = if initial && cursor.is_none() {
+            let query = RangeQuery { range: range.clone(), ..RangeQuery::default() };
+            let consistency = Consistency::Local;
+            let options = ReadOptions { consistency, min_revision: None, timeout, awaits_leader: false };
+            let mut read = session.range(query, options).await?;
+            // The client may take any time to read the keys.
+            read.give_way();
+            Some(read)
+        } else {
+            None
+        };
+        let after = cursor.or(present.as_ref().map(RangeRead::revision));
+        let created = watches.create(session, spec(range, after))?.map_err(refused)?;
+        // If the history is gone, the watch says so at once, and the reply can still have another status.
+        let first = watches.next().now_or_never();
+        let seen = after.unwrap_or(created.revision);
+        let (session, spoke_at) = (session.clone(), Instant::now());
+        let mut watching = Self {
+            session,
+            watches,
+            present,
+            ready: Vec::new(),
+            began_after: seen,
+            seen,
+            spoke_at,
+            long_reads,
+        };
+        if let Some(first) = first {
+            watching.ready = watching.text_of(first)?;
+        }
+        Ok(watching)
+    }
+
+    /// All texts for the client. An error is the last one.
+    fn texts(self) -> impl Stream<Item = Vec<u8>> + Send {
+        stream::unfold(Some(self), |watching| async move {
+            let mut watching = watching?;
+            Some(match watching.next().await {
+                Ok(text) => (text, Some(watching)),
+                Err(error) => (sse::last(&error), None),
+            })
+        })
+    }
+
+    async fn next(&mut self) -> Result<Vec<u8>, ApiError> {
+        while let Some(read) = &mut self.present {
+            let mut text = Vec::new();
+            let goes_on = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
+            if !goes_on.map_err(|error| error.at(None))? {
+                let revision = read.revision();
+                sse::write_at(&mut text, revision, "current", &CurrentEvent { revision });
+                self.present = None;
+            }
+            self.long_reads.next_step().await;
+            if !text.is_empty() {
+                return Ok(text);
+            }
+        }
+        while self.ready.is_empty() {
+            let told = tokio::select! { biased;
+                () = self.session.leaderless() => return Err(self.cut_off()),
+                told = self.watches.next() => Some(told),
+                () = tokio::time::sleep_until(self.spoke_at + HEARTBEAT) => None,
+            };
+            self.spoke_at = Instant::now();
+            match told {
+                Some(told) => self.ready = self.text_of(told)?,
+                // This node is behind the client. The client hears that the connection is alive.
+                None if self.watches.revision() < self.seen => self.ready = sse::cursor(self.seen),
+                None => self.watches.ask_progress(),
+            }
+        }
+        Ok(std::mem::take(&mut self.ready))
+    }
+
+    /// The text for a message of the node. The message may also end the stream.
+    fn text_of(&mut self, told: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
+        let delivery = match told.map_err(ended)? {
+            WatchEvent::Delivery(delivery) => delivery,
+            WatchEvent::Forbidden { why, .. } => return Err(why.into()),
+        };
+        match delivery {
+            Delivery::Events { events, revision, .. } => {
+                self.seen = self.seen.max(revision);
+                Ok(events_of(events))
+            }
+            Delivery::Progress { revision, .. } => {
+                self.seen = self.seen.max(revision);
+                Ok(sse::cursor(self.seen))
+            }
+            Delivery::Compacted { oldest, .. } => Err(Error::Compacted { asked: self.seen, oldest }.into()),
+        }
+    }
+
+    /// A node without a leader gets no changes. The client should go on at another node.
+    fn cut_off(&self) -> ApiError {
+        let why = "this node has no leader, so it gets no changes: ask another node".to_owned();
+        Error::NoQuorum { role: self.session.leadership().role, why }.into()
+    }
+}
+
+/// One event for each revision.
+fn events_of(encoded: Vec<Bytes>) -> Vec<u8> {
+    let changes: Vec<Change> = encoded.into_iter().map(change_of).collect();
+    let mut text = Vec::new();
+    for same in changes.chunk_by(|one, next| one.revision() == next.revision()) {
+        let revision = same.first().map_or(0, Change::revision);
+        let event = RevisionEvent { revision, changes: same.iter().map(ChangeRow::of).collect() };
+        sse::write_at(&mut text, revision, "change", &event);
+    }
+    text
+}
+
+/// The watches of a node share their events in etcd's encoding.
+fn change_of(encoded: Bytes) -> Change {
+    let event = Event::decode(encoded).expect("this node has encoded it");
+    let kind = event.r#type();
+    let kv = event.kv.unwrap_or_default();
+    let revision = kv.mod_revision.cast_unsigned();
+    match kind {
+        EventType::Delete => Change::Delete { key: kv.key, revision },
+        EventType::Put => Change::Put(KeyValue {
+            key: kv.key,
+            value: kv.value,
+            create_revision: kv.create_revision.cast_unsigned(),
+            mod_revision: revision,
+            version: kv.version.cast_unsigned(),
+            lease: kv.lease,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+    use bellwether_etcd_api::mvccpb;
+
+    fn encoded(kind: EventType, key: &'static str, revision: i64) -> Bytes {
+        let kv = mvccpb::KeyValue {
+            key: key.into(),
+            value: if kind == EventType::Put { "1".into() } else { Bytes::new() },
+            create_revision: 3,
+            mod_revision: revision,
+            version: 2,
+            lease: 0,
+        };
+        Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }.encode_to_vec().into()
+    }
+
+    #[test]
+    fn a_revision_is_one_event() {
+        let events = vec![
+            encoded(EventType::Put, "a", 9),
+            encoded(EventType::Delete, "b", 9),
+            encoded(EventType::Put, "a", 10),
+        ];
+        let put = |revision| {
+            format!(
+                r#"{{"type":"put","key":"a","value":1,"revision":{revision},"createRevision":3,"version":2}}"#
+            )
+        };
+        let expected = format!(
+            "id: 9\nevent: change\ndata: {{\"revision\":9,\"changes\":[{},{{\"type\":\"delete\",\"key\":\"b\",\"revision\":9}}]}}\n\n\
+             id: 10\nevent: change\ndata: {{\"revision\":10,\"changes\":[{}]}}\n\n",
+            put(9),
+            put(10)
+        );
+        assert_eq!(String::from_utf8(events_of(events)).expect("text"), expected);
+    }
+
+    #[test]
+    fn a_browser_that_comes_back_says_more_than_the_url() {
+        let headers = |id: &'static str| {
+            HeaderMap::from_iter([(
+                http::HeaderName::from_static("last-event-id"),
+                HeaderValue::from_static(id),
+            )])
+        };
+        assert_eq!(cursor(Some(3), &HeaderMap::new()).expect("valid"), Some(3));
+        assert_eq!(cursor(Some(3), &headers("9")).expect("valid"), Some(9));
+        assert!(cursor(Some(3), &headers("nine")).is_err());
+    }
+}

@@ -1,0 +1,138 @@
+//! `/v1/leases`: grants, renews, lists and revokes leases. When a lease ends, its keys are deleted.
+
+use std::borrow::Cow;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::lease::LeaseId;
+use crate::reply::value;
+use crate::request::Request;
+use crate::request::write::{Done, Write, Writer};
+use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::types::Revision;
+use bellwether_node::session::{LeaseState, ReadOptions};
+
+#[derive(Serialize, JsonSchema)]
+pub struct LeaseReply {
+    lease: LeaseId,
+    /// Seconds that the lease lives after a renewal.
+    ttl: i64,
+    revision: Revision,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct StateReply<'a> {
+    lease: LeaseId,
+    ttl: i64,
+    /// Seconds until the lease ends if nobody renews it.
+    remaining: i64,
+    keys: Vec<Cow<'a, str>>,
+    revision: Revision,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct ListedLease {
+    lease: LeaseId,
+    ttl: i64,
+    /// Seconds until the lease ends if nobody renews it.
+    remaining: i64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct ListReply {
+    revision: Revision,
+    /// The leases in the order in which they end.
+    leases: Vec<ListedLease>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct RevokeReply {
+    success: bool,
+    lease: LeaseId,
+    revision: Revision,
+}
+
+struct Grant {
+    ttl_s: i64,
+}
+
+impl Write for Grant {
+    type Result = LeaseReply;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<LeaseReply>> {
+        let (id, granted) = writer.session().grant_lease(None, self.ttl_s, writer.options).await?;
+        let granted = Done::applied(granted, |it| it.revision)?;
+        Ok(granted.map(|it| LeaseReply { lease: LeaseId(id), ttl: it.ttl_s, revision: it.revision }))
+    }
+}
+
+struct Renewal(LeaseId);
+
+impl Write for Renewal {
+    type Result = LeaseReply;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<LeaseReply>> {
+        let (Renewal(lease), session) = (self, writer.session());
+        let ttl = session.renew_lease(lease.0, writer.options.timeout).await?;
+        let revision = session.revision();
+        Ok(Done::at(revision, LeaseReply { lease, ttl, revision }))
+    }
+}
+
+struct Revocation(LeaseId);
+
+impl Write for Revocation {
+    type Result = RevokeReply;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<Done<RevokeReply>> {
+        let Revocation(lease) = self;
+        let revoked = writer.session().revoke_lease(lease.0, writer.options).await?;
+        let revoked = Done::applied(revoked, |it| it.revision)?;
+        Ok(revoked.map(|it| RevokeReply { success: true, lease, revision: it.revision }))
+    }
+}
+
+fn in_path(request: &Request<'_>) -> Result<LeaseId, ApiError> {
+    request.name()?.parse().map_err(ApiError::invalid)
+}
+
+pub async fn grant(request: &Request<'_>) -> ApiResult {
+    let written = request.write(Grant { ttl_s: request.query.ttl_s() }).await?;
+    Ok(written.reply(&written.result))
+}
+
+pub async fn renew(request: &Request<'_>) -> ApiResult {
+    let written = request.write(Renewal(in_path(request)?)).await?;
+    Ok(written.reply(&written.result))
+}
+
+pub async fn revoke(request: &Request<'_>) -> ApiResult {
+    let written = request.write(Revocation(in_path(request)?)).await?;
+    Ok(written.reply(&written.result))
+}
+
+pub async fn get(request: &Request<'_>) -> ApiResult {
+    let lease = in_path(request)?;
+    let (revision, state) =
+        request.session.lease(lease.0, true, request.long_reads(), request.timeout()).await?;
+    let state = state.ok_or(Error::Refused(Refusal::LeaseNotFound))?;
+
+    let LeaseState { left_s: remaining, ttl_s: ttl, keys } = &state;
+    let keys = keys.iter().map(|key| value::show_key(key).0).collect();
+    Ok(request.reply(&StateReply { lease, ttl: *ttl, remaining: *remaining, keys, revision }))
+}
+
+pub async fn list(request: &Request<'_>) -> ApiResult {
+    let (session, timeout) = (request.session, request.timeout());
+    let (revision, ids) = session.leases(request.long_reads(), ReadOptions::newest(false, timeout)).await?;
+    let states = session.lease_states(ids, timeout).await?;
+
+    let listed = |(id, LeaseState { left_s: remaining, ttl_s: ttl, .. })| ListedLease {
+        lease: LeaseId(id),
+        ttl,
+        remaining,
+    };
+    Ok(request.reply(&ListReply { revision, leases: states.into_iter().map(listed).collect() }))
+}

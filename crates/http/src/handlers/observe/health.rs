@@ -1,0 +1,176 @@
+//! Health checks: `/livez` says whether the process should be restarted, `/readyz` whether it should get
+//! requests.
+//!
+//! Both answer in plain text, or in JSON if the client accepts it. `/health` and `/version` are etcd's, for
+//! clients that expect etcd.
+
+use axum::body::Body;
+use http::{HeaderMap, Response, StatusCode};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::checks;
+use crate::reply;
+use crate::reply::error::ApiResult;
+use crate::request::params::{EXCLUDE, SERIALIZABLE};
+use crate::request::{Request, media};
+use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
+use bellwether_node::{Session, Status};
+
+pub async fn live(request: &Request<'_>) -> ApiResult {
+    let session = request.session;
+    if checks::are_asked_for(request) {
+        return checks::report(request, checks::LIVE).await;
+    }
+    Ok(match session.alive().await {
+        Ok(()) => reply::text(StatusCode::OK, "ok\n".into()),
+        Err(error) => reply::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+    })
+}
+
+pub async fn ready(request: &Request<'_>) -> ApiResult {
+    let session = request.session;
+    if checks::are_asked_for(request) {
+        return checks::report(request, checks::READY).await;
+    }
+    let json = media::accepts(request.headers, "application/json");
+    Ok(ready_reply(&session.status(), session.lacks_room(), json))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct ReadyReply<'a> {
+    ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+}
+
+/// The reason why a node that has just started is not ready.
+pub const OPENING: &str =
+    "this node still reads its data or repairs it, which takes minutes for a large store";
+/// The answer of a node with little room left. The node is ready, because reads and deletes still work.
+const NO_ROOM: &str = "writes that grow the data may be refused: the free disk space is below MIN_FREE_BYTES, or the store has nearly reached QUOTA_BACKEND_BYTES";
+
+fn ready_reply(status: &Status, lacks_room: bool, json: bool) -> Response<Body> {
+    let stopping = status.draining.then_some("this node is stopping");
+    let reason = stopping.or(status.not_ready.as_deref());
+    let notes = [reason.or(lacks_room.then_some(NO_ROOM)), status.warning.as_deref()];
+    let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
+    readiness(reason.is_none(), Some(notes.as_str()).filter(|notes| !notes.is_empty()), json)
+}
+
+fn readiness(ready: bool, reason: Option<&str>, json: bool) -> Response<Body> {
+    let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    match reason {
+        _ if json => reply::json(code, &ReadyReply { ready, reason }),
+        None => reply::text(code, "ok\n".into()),
+        Some(why) if ready => reply::text(code, format!("ok, but {why}\n")),
+        Some(why) => reply::text(code, format!("not ready: {why}\n")),
+    }
+}
+
+/// The replies to health checks while the node still reads its data. `None` for all other paths.
+pub fn while_opening(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
+    match path.split('/').nth(1)? {
+        "livez" => Some(reply::text(StatusCode::OK, "ok\n".into())),
+        "readyz" => Some(readiness(false, Some(OPENING), media::accepts(headers, "application/json"))),
+        "health" => Some(health_reply(OPENING)),
+        _ => None,
+    }
+}
+
+/// The reply to `/health`, in etcd's format.
+#[derive(Serialize, JsonSchema)]
+pub struct HealthReply<'a> {
+    health: &'static str,
+    reason: &'a str,
+}
+
+/// Answers as etcd does. With `serializable=true`, the node is healthy if it can read its own data, also
+/// without a leader. Supervisors ask for that, because a restart would not bring the leader back.
+pub async fn health(request: &Request<'_>) -> ApiResult {
+    let session = request.session;
+    let excluded = request.all(EXCLUDE);
+    let serializable = request.all(SERIALIZABLE).first() == Some(&"true");
+    let alarms = session.alarms().into_iter().map(|alarm| alarm.kind.name());
+    let reason = match alarms.filter(|name| !excluded.contains(name)).max() {
+        Some(alarm) => format!("ALARM {alarm}"),
+        None => why_unhealthy(session, serializable).await.unwrap_or_default(),
+    };
+    let metrics = &session.metrics().counts;
+    let counter = if reason.is_empty() { &metrics.health_successes } else { &metrics.health_failures };
+    counter.inc();
+    Ok(health_reply(&reason))
+}
+
+async fn why_unhealthy(session: &Session, serializable: bool) -> Option<String> {
+    if !serializable {
+        let status = session.status();
+        if status.draining {
+            return status.not_ready;
+        }
+        if status.leader.is_none() {
+            return Some("RAFT NO LEADER".to_owned());
+        }
+    }
+    checks::read(session, serializable).await.err().map(|why| format!("RANGE ERROR:{why}"))
+}
+
+/// An empty reason means that the node is healthy.
+fn health_reply(reason: &str) -> Response<Body> {
+    let (code, health) = match reason {
+        "" => (StatusCode::OK, "true"),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "false"),
+    };
+    reply::json(code, &HealthReply { health, reason })
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct VersionReply {
+    etcdserver: &'static str,
+    etcdcluster: &'static str,
+    storage: &'static str,
+    bellwether: &'static str,
+}
+
+/// The versions of etcd's interface, for clients that look before they call, and the version of Bellwether.
+pub fn version() -> ApiResult {
+    let (etcdserver, bellwether) = (ETCD_VERSION, env!("CARGO_PKG_VERSION"));
+    Ok(reply::json(
+        StatusCode::OK,
+        &VersionReply {
+            etcdserver,
+            etcdcluster: ETCD_CLUSTER_VERSION,
+            storage: ETCD_CLUSTER_VERSION,
+            bellwether,
+        },
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::handlers::observe::status::tests::example;
+    use crate::reply::body_of;
+
+    #[tokio::test]
+    async fn says_why_not() {
+        let ready = ready_reply(&example(), false, true);
+        assert_eq!(ready.status(), StatusCode::OK);
+        assert_eq!(body_of(ready).await, json!({"ready": true}));
+        let waiting = Status { not_ready: Some("waiting for node-2".into()), ..example() };
+        let reply = ready_reply(&waiting, false, true);
+        assert_eq!(reply.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(body_of(reply).await, json!({"ready": false, "reason": "waiting for node-2"}));
+        assert_eq!(body_of(health_reply("")).await, json!({"health": "true", "reason": ""}));
+        let unhealthy = health_reply("ALARM NOSPACE");
+        assert_eq!(unhealthy.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(body_of(unhealthy).await, json!({"health": "false", "reason": "ALARM NOSPACE"}));
+        let low = ready_reply(&example(), true, true);
+        assert_eq!(low.status(), StatusCode::OK);
+        assert_eq!(body_of(low).await["reason"], json!(NO_ROOM));
+        let stopping = Status { draining: true, ..example() };
+        assert_eq!(ready_reply(&stopping, false, false).status(), StatusCode::SERVICE_UNAVAILABLE);
+    }
+}

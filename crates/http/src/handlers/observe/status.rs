@@ -1,0 +1,153 @@
+//! `GET /status`: the fields of the course chapter first, then our own.
+
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::handlers::cluster::members::MemberReply;
+use crate::reply::error::ApiResult;
+use crate::reply::{self, value};
+use crate::request::Request;
+use bellwether_base::types::Revision;
+use bellwether_node::{LogFormats, Status};
+
+/// Keys in a reply without `limit`: as many as a terminal shows at a glance.
+const DEFAULT_KEYS: usize = 100;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StatusReply<'a> {
+    node_id: &'a str,
+    role: &'static str,
+    term: u64,
+    leader_id: Option<&'a str>,
+    total_keys: u64,
+    keys: Vec<String>,
+    /// True if `keys` does not contain all keys.
+    keys_truncated: bool,
+    #[serde(flatten)]
+    status: &'a Status,
+    ready: bool,
+    compacted_revision: Revision,
+    members: Vec<MemberReply<'a>>,
+    version: &'static str,
+    uptime_seconds: u64,
+    disk_bytes: u64,
+    /// `null` if the operating system does not say.
+    free_disk_bytes: Option<u64>,
+    /// Whether the cluster uses `Idempotency-Key`, so that a client may add one to every write.
+    idempotency_keys: bool,
+    /// `null` until the node has a cluster.
+    log_format: Option<LogFormatReply>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct LogFormatReply {
+    /// A version that does not read this format cannot be a member.
+    in_use: u32,
+    /// The newest format that all members are known to read.
+    read_by_all: u32,
+    /// The newest format of this node's version.
+    newest: u32,
+    /// Whether the cluster can still go back to a version without the newest format.
+    rollback_possible: bool,
+}
+
+impl From<LogFormats> for LogFormatReply {
+    fn from(LogFormats { in_use, read_by_all, newest }: LogFormats) -> Self {
+        Self { in_use, read_by_all, newest, rollback_possible: in_use < newest }
+    }
+}
+
+pub fn get(request: &Request<'_>) -> ApiResult {
+    let session = request.session;
+    let keys = session.first_keys(request.query.limit_or(DEFAULT_KEYS))?;
+    let (stats, formats, mut status) = (session.stats(), session.log_formats(), session.status());
+    if !session.is_trusted() {
+        // A client that has not logged in learns nothing that helps to find or to impersonate a member.
+        status = Status { members: Vec::new(), member: None, cluster: None, leader_url: None, ..status };
+    }
+
+    let reply = StatusReply {
+        node_id: status.name.as_str(),
+        role: status.role.as_str(),
+        term: status.term,
+        leader_id: status.leader.as_ref().map(|name| name.as_str()),
+        total_keys: stats.keys,
+        keys_truncated: (keys.len() as u64) < stats.keys,
+        keys: keys.iter().map(|key| value::show_key(key).0.into_owned()).collect(),
+        status: &status,
+        ready: status.not_ready.is_none(),
+        compacted_revision: stats.compacted,
+        members: status.members.iter().map(MemberReply::from).collect(),
+        version: env!("CARGO_PKG_VERSION"),
+        uptime_seconds: session.uptime().as_secs(),
+        disk_bytes: stats.disk_bytes + session.log_disk_bytes(),
+        free_disk_bytes: session.free_disk_bytes(),
+        idempotency_keys: formats.is_some_and(LogFormats::has_idempotency_keys),
+        log_format: formats.map(Into::into),
+    };
+    Ok(reply::json(StatusCode::OK, &reply))
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use bellwether_base::types::{MemberId, MemberName, Role};
+    use bellwether_node::session::WriteOptions;
+    use bellwether_node::session::ops::Put;
+    use bellwether_node::testing::leading_node;
+    use bellwether_node::{Caller, MemberStatus};
+
+    /// A leader with one follower that lags by three entries.
+    pub fn example() -> Status {
+        let name = |text| MemberName::parse(text).expect("valid name");
+        let member = |text, id, matched| MemberStatus {
+            name: name(text),
+            id: MemberId(id),
+            url: format!("http://{text}:4000"),
+            client_urls: Vec::new(),
+            voter: true,
+            stays_learner: false,
+            has_started: true,
+            matched: Some(matched),
+            round_trip: (id != 1).then_some(Duration::from_millis(40)),
+            snapshot: None,
+            version: None,
+        };
+        Status {
+            name: name("node-1"),
+            role: Role::Leader,
+            term: 3,
+            leader: Some(name("node-1")),
+            member: Some(MemberId(1)),
+            members: vec![member("node-1", 1, 20), member("node-2", 2, 17)],
+            last_log: Some(20),
+            ..Status::default()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_chapters_fields_come_first_and_by_their_names() {
+        let node = leading_node().await;
+        let session = node.session(Caller::Anybody);
+        for key in ["a", "b"] {
+            let options = WriteOptions::committed(Duration::from_secs(5));
+            session.put(Put { key: key.into(), ..Put::default() }, None, options).await.expect("written");
+        }
+        let text = async |uri| {
+            let request = http::Request::get(uri).body(axum::body::Body::empty()).expect("a request");
+            let body = crate::Api::of(&node).dispatch(request).await.into_body();
+            String::from_utf8(axum::body::to_bytes(body, usize::MAX).await.expect("whole").into())
+                .expect("text")
+        };
+
+        let capped = text("/status?limit=1").await;
+        let chapter = r#"{"nodeId":"node-1","role":"leader","term":1,"leaderId":"node-1","totalKeys":2,"keys":["a"],"keysTruncated":true,"#;
+        assert!(capped.starts_with(chapter), "{capped}");
+        assert!(text("/status").await.contains(r#""keysTruncated":false"#));
+    }
+}

@@ -1,0 +1,194 @@
+//! Rows of `/v1` as JSON, and pages of rows.
+//!
+//! A long answer is read from the store in steps, at one revision, and each row is written as JSON as soon as
+//! it is read. A page ends at [`Memory::page_bytes`], so that no request holds more than that. Only a few long
+//! pages grow at once, within the budget of replies. Other requests go first between two steps.
+
+use std::borrow::Cow;
+
+use axum::body::Body;
+use http::{Response, StatusCode};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::error::ApiError;
+use super::lease::LeaseId;
+use super::memory::{Budget, Share};
+use super::value::{self, ShownValue};
+use crate::reply;
+use bellwether_api::long_reads::{LongReadQueue, Turn};
+use bellwether_base::types::Revision;
+use bellwether_node::config::Memory;
+use bellwether_node::session::ops::{Change, KeyValue, Pace};
+
+/// Room for the fields before the rows: enough unless a key is very long.
+const HEAD_BYTES: usize = 256;
+/// Rows in a reply without `limit`.
+pub const DEFAULT_ROWS: usize = 100;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Row<'a> {
+    key: Cow<'a, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_encoding: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<ShownValue<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+    /// With `excerpts`, the beginning of the value, instead of the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    excerpt: Option<String>,
+    revision: Revision,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    create_revision: Option<Revision>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<LeaseId>,
+}
+
+impl<'a> Row<'a> {
+    pub fn bare(key: &'a [u8], revision: Revision) -> Self {
+        let (key, key_encoding) = value::show_key(key);
+        Self {
+            key,
+            key_encoding,
+            value: None,
+            encoding: None,
+            excerpt: None,
+            revision,
+            create_revision: None,
+            version: None,
+            lease: None,
+        }
+    }
+
+    pub fn with_excerpt(kv: &'a KeyValue) -> Self {
+        Self { excerpt: Some(value::excerpt(&kv.value)), ..Self::of(kv, true) }
+    }
+
+    pub fn of(kv: &'a KeyValue, keys_only: bool) -> Self {
+        let row = Self {
+            create_revision: Some(kv.create_revision),
+            version: Some(kv.version),
+            lease: LeaseId::of_key(kv),
+            ..Self::bare(&kv.key, kv.mod_revision)
+        };
+        if keys_only {
+            return row;
+        }
+        let (value, encoding) = value::show(&kv.value);
+        Self { value: Some(value), encoding, ..row }
+    }
+}
+
+/// Rows as JSON, up to the size that a reply may have.
+pub struct Page<'a> {
+    /// The page ends after the row that exceeds this many bytes of keys and values.
+    max_bytes: usize,
+    /// The rows one after the other, with commas in between.
+    rows: Vec<u8>,
+    /// The size of the keys and values.
+    bytes: usize,
+    held: Share,
+    /// Held by a long page.
+    turn: Option<Turn<'a>>,
+    pub left_out: bool,
+}
+
+impl<'a> Page<'a> {
+    pub fn new(memory: &Memory, replies: &Budget) -> Self {
+        let held = replies.nothing();
+        Self { max_bytes: memory.page_bytes, rows: Vec::new(), bytes: 0, held, turn: None, left_out: false }
+    }
+
+    /// Waits until more rows may be read, or refuses the page if all replies together take too much memory.
+    pub async fn next_step(&mut self, long_reads: &'a LongReadQueue) -> Result<(), ApiError> {
+        self.held.grow_to(self.rows.capacity())?;
+        if self.turn.is_none() {
+            self.turn = Some(long_reads.begin_page().await);
+        }
+        long_reads.next_step().await;
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes >= self.max_bytes
+    }
+
+    /// Adds a row. Returns false if there is no room for it.
+    pub fn add(&mut self, row: &impl Serialize, bytes: usize) -> bool {
+        if self.is_full() {
+            self.left_out = true;
+            return false;
+        }
+        self.write(row, bytes);
+        true
+    }
+
+    pub fn write(&mut self, row: &impl Serialize, bytes: usize) {
+        if !self.rows.is_empty() {
+            self.rows.push(b',');
+        }
+        self.bytes += bytes;
+        reply::write_json(&mut self.rows, row);
+    }
+
+    /// Builds an object from the fields of `head`, with the rows as the last field.
+    pub fn reply(self, head: &impl Serialize, name: &str) -> Response<Body> {
+        let mut json = Vec::with_capacity(self.rows.len() + HEAD_BYTES);
+        reply::write_json(&mut json, head);
+        json.pop();
+        json.extend_from_slice(format!(",\"{name}\":[").as_bytes());
+        json.extend_from_slice(&self.rows);
+        json.extend_from_slice(b"]}");
+        reply::json_text(StatusCode::OK, json)
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct ChangeRow<'a> {
+    r#type: &'static str,
+    #[serde(flatten)]
+    row: Row<'a>,
+}
+
+impl<'a> ChangeRow<'a> {
+    pub fn of(change: &'a Change) -> Self {
+        match change {
+            Change::Put(kv) => Self { r#type: "put", row: Row::of(kv, false) },
+            Change::Delete { key, revision } => Self { r#type: "delete", row: Row::bare(key, *revision) },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn rows_say_what_they_are() {
+        let key = Bytes::from_static(b"a");
+        let kv = KeyValue {
+            key: key.clone(),
+            value: "1.0".into(),
+            create_revision: 2,
+            mod_revision: 3,
+            version: 2,
+            lease: 0,
+        };
+        let text = |change: Change| serde_json::to_string(&ChangeRow::of(&change)).expect("serialisable");
+        assert_eq!(
+            text(Change::Put(kv)),
+            r#"{"type":"put","key":"a","value":1.0,"revision":3,"createRevision":2,"version":2}"#
+        );
+        assert_eq!(text(Change::Delete { key, revision: 4 }), r#"{"type":"delete","key":"a","revision":4}"#);
+    }
+}

@@ -1,0 +1,319 @@
+//! Values: the store holds bytes, and clients that ask for JSON get JSON.
+//!
+//! JSON is stored as the text that the client sent, so numbers keep their digits and objects keep their
+//! order. Values from other protocols may not be JSON. A reply shows such a value as a string and names its
+//! encoding.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::error::ApiError;
+use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_base::env::panics;
+
+/// How deep JSON may nest: as deep as most parsers allow, ours included.
+pub const MAX_JSON_DEPTH: usize = 128;
+
+/// The characters of an excerpt: as many as fit into a line beside a key.
+const EXCERPT_CHARS: usize = 60;
+
+/// Byte-order marks: of UTF-8, and of both forms of UTF-16.
+const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+const LITTLE_ENDIAN_MARK: &[u8] = b"\xff\xfe";
+const BIG_ENDIAN_MARK: &[u8] = b"\xfe\xff";
+const DAMAGED_UTF16: &str =
+    "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
+
+/// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
+/// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
+pub fn without_mark(text: Bytes) -> Bytes {
+    if text.starts_with(UTF8_MARK) {
+        return text.slice(UTF8_MARK.len()..);
+    }
+    let is_little_endian = text.starts_with(LITTLE_ENDIAN_MARK);
+    if !is_little_endian && !text.starts_with(BIG_ENDIAN_MARK) {
+        return text;
+    }
+    let unit = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
+    let (pairs, rest) = text[LITTLE_ENDIAN_MARK.len()..].as_chunks::<2>();
+    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
+    // JSON begins with an ASCII character. If this text does not, some of its bytes are missing.
+    let is_whole = rest.is_empty() && units.first().is_some_and(|first| *first < 0x80);
+    match String::from_utf16(&units) {
+        Ok(decoded) if is_whole => decoded.into(),
+        _ => text,
+    }
+}
+
+/// Returns the one JSON value in `body`, without the white space around it. The value shares the body's
+/// memory.
+pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
+    let raw: &RawValue = panics::parse(|| serde_json::from_slice(body))?.map_err(|error| {
+        let invalid = ApiError::invalid_json(&error, body.is_empty());
+        let is_utf16 = body.starts_with(LITTLE_ENDIAN_MARK) || body.starts_with(BIG_ENDIAN_MARK);
+        if is_utf16 { invalid.with_hint(DAMAGED_UTF16) } else { invalid }
+    })?;
+    // serde_json skips over a raw value without recursion, and therefore without a limit of its own.
+    if depth(raw.get().as_bytes()) > MAX_JSON_DEPTH {
+        return Err(ApiError::too_deep(MAX_JSON_DEPTH));
+    }
+    Ok(raw)
+}
+
+/// The deepest nesting of valid JSON.
+fn depth(json: &[u8]) -> usize {
+    let (mut depth, mut deepest) = (0_usize, 0);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => skip_string(&mut bytes),
+            b'[' | b'{' => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    deepest
+}
+
+fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => return,
+            b'\\' => drop(bytes.next()),
+            _ => {}
+        }
+    }
+}
+
+/// The form in which a JSON request or reply has a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Encoding {
+    /// The value is this JSON.
+    #[default]
+    Json,
+    /// The value is the text of this string.
+    Text,
+    Base64,
+}
+
+/// The bytes to store for a value in a JSON request.
+pub fn stored(value: &RawValue, encoding: Encoding) -> Result<Bytes, ApiError> {
+    let string = || serde_json::from_str::<String>(value.get());
+    let bytes = match encoding {
+        Encoding::Json => Ok(Bytes::copy_from_slice(value.get().as_bytes())),
+        Encoding::Text => string().map(Bytes::from).map_err(|_| "a value with encoding text is a string"),
+        Encoding::Base64 => {
+            let decoded = string().ok().and_then(|text| STANDARD.decode(text).ok()).map(Bytes::from);
+            decoded.ok_or("a value with encoding base64 is a string in base64")
+        }
+    };
+    match bytes {
+        Ok(bytes) if bytes.len() > MAX_VALUE_BYTES => Err(ApiError::too_large()),
+        bytes => bytes.map_err(ApiError::invalid),
+    }
+}
+
+/// A value as a JSON reply shows it.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum ShownValue<'a> {
+    Json(&'a RawValue),
+    Text(&'a str),
+    Base64(String),
+}
+
+impl JsonSchema for ShownValue<'_> {
+    fn schema_name() -> Cow<'static, str> {
+        "Value".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        // Any JSON. `true` means the same, but generators of clients do not read it.
+        Schema::default()
+    }
+}
+
+/// Returns the form in which a reply shows the bytes, and their encoding if they are not JSON.
+pub fn show(bytes: &[u8]) -> (ShownValue<'_>, Option<&'static str>) {
+    if let Ok(value) = serde_json::from_slice(bytes) {
+        return (ShownValue::Json(value), None);
+    }
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (ShownValue::Text(text), Some("text")),
+        Err(_) => (ShownValue::Base64(STANDARD.encode(bytes)), Some("base64")),
+    }
+}
+
+/// Returns the key as a string, and its encoding if the key is not text. Only other protocols can write keys
+/// that are not UTF-8.
+pub fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Cow::Borrowed(text), None),
+        Err(_) => (Cow::Owned(STANDARD.encode(bytes)), Some("base64")),
+    }
+}
+
+/// The beginning of a value in one line, for people.
+pub fn excerpt(bytes: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(bytes) else { return format!("({} bytes, not text)", bytes.len()) };
+    let mut letters = text.chars().map(|letter| if matches!(letter, '\n' | '\r') { ' ' } else { letter });
+    let mut excerpt: String = letters.by_ref().take(EXCERPT_CHARS).collect();
+    excerpt.extend(letters.next().map(|_| '…'));
+    excerpt
+}
+
+/// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
+/// would hide it.
+pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
+    let usual = [one, other].map(excerpt);
+    if usual[0] != usual[1] {
+        return usual;
+    }
+
+    let same_bytes = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let start = same_bytes.saturating_sub(EXCERPT_CHARS / 4);
+    [one, other].map(|bytes| {
+        let letters: Box<dyn Iterator<Item = char>> = match std::str::from_utf8(bytes) {
+            Ok(text) => {
+                Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(char::escape_debug))
+            }
+            Err(_) => Box::new(bytes[start..].escape_ascii().map(char::from)),
+        };
+        // An escape has up to six letters for each byte.
+        let mut letters = letters.peekable();
+        let shown: String = letters.by_ref().take(2 * EXCERPT_CHARS).collect();
+        let dots = |is_cut| if is_cut { "…" } else { "" };
+        format!("{}{shown}{}", dots(start > 0), dots(letters.peek().is_some()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn text(body: &str) -> Result<String, ApiError> {
+        let body = Bytes::copy_from_slice(body.as_bytes());
+        parse_json(&body).map(|raw| raw.get().to_owned())
+    }
+
+    proptest! {
+        #[test]
+        fn the_excerpts_of_a_change_differ(
+            same in "[a\\n\\x1bé\\\\]{0,200}",
+            ends in proptest::array::uniform2(proptest::collection::vec(prop_oneof![9..14_u8, 32..34_u8, 254..=255_u8], 0..3)),
+        ) {
+            let [one, other] = ends.map(|end| [same.as_bytes(), &end].concat());
+            let [from, to] = excerpts(&one, &other);
+            prop_assert_eq!(from == to, one == other);
+        }
+    }
+
+    #[test]
+    fn text_is_kept_as_sent() {
+        for (sent, stored) in [
+            (" \r\n\t\"Alice\" \n", "\"Alice\""),
+            ("1.10e+400", "1.10e+400"),
+            ("123456789012345678901234567890", "123456789012345678901234567890"),
+            ("{ \"b\" : 1, \"a\":[ ] }", "{ \"b\" : 1, \"a\":[ ] }"),
+            ("null", "null"),
+            ("false", "false"),
+        ] {
+            assert_eq!(text(sent).expect(sent), stored);
+        }
+    }
+
+    #[test]
+    fn what_is_not_one_json_value_is_refused() {
+        for bad in ["", " ", "Alice", "{", "1 2", "01", "{'a':1}", "[1,]", "\u{feff}1", "NaN", "\"a\nb\""] {
+            assert!(text(bad).is_err(), "{bad:?}");
+        }
+        assert!(parse_json(&Bytes::from_static(b"\"\xff\"")).is_err());
+    }
+
+    #[test]
+    fn a_byte_order_mark_does_not_belong_to_the_value() {
+        let plain = "{\"a\": \"é😀\"}";
+        let units = || plain.encode_utf16();
+        let little: Vec<u8> = [0xfeff].into_iter().chain(units()).flat_map(u16::to_le_bytes).collect();
+        let big: Vec<u8> = [0xfeff].into_iter().chain(units()).flat_map(u16::to_be_bytes).collect();
+        for sent in [plain.into(), format!("\u{feff}{plain}").into_bytes(), little.clone(), big] {
+            assert_eq!(without_mark(sent.into()), plain);
+        }
+        // `curl -d @file` leaves out zero bytes, and then every second byte is missing.
+        for damaged in [&b"\xff\xfe\"Alice\""[..], b"\xff\xfe30", &little[..little.len() - 1]] {
+            let same = without_mark(damaged.to_vec().into());
+            assert_eq!(same, damaged);
+            let refused = parse_json(&same).expect_err("damaged");
+            assert!(refused.hint().is_some_and(|hint| hint.contains("--data-binary")));
+        }
+    }
+
+    #[test]
+    fn depth_is_bounded() {
+        let nested = |n: usize| format!("{}{}", "[".repeat(n), "]".repeat(n));
+        assert!(text(&nested(MAX_JSON_DEPTH)).is_ok());
+        assert!(text(&nested(MAX_JSON_DEPTH + 1)).is_err());
+        assert!(text(&nested(200_000)).is_err());
+        assert!(text(&format!("\"{}\\\"[\"", "[".repeat(1000))).is_ok());
+    }
+
+    #[test]
+    fn bytes_that_are_not_json_say_their_encoding() {
+        let shown = |bytes| serde_json::to_string(&show(bytes)).expect("serialisable");
+        assert_eq!(shown(b"{\"a\": 1.0}"), r#"[{"a": 1.0},null]"#);
+        assert_eq!(shown(b"plain"), r#"["plain","text"]"#);
+        assert_eq!(shown(b"\xff\x00"), r#"["/wA=","base64"]"#);
+        assert_eq!(shown(b""), r#"["","text"]"#);
+    }
+
+    fn json() -> impl Strategy<Value = serde_json::Value> {
+        let leaf = prop_oneof![
+            Just(serde_json::Value::Null),
+            any::<bool>().prop_map(Into::into),
+            any::<i64>().prop_map(Into::into),
+            ".*".prop_map(Into::into),
+        ];
+        leaf.prop_recursive(4, 32, 4, |inner| {
+            prop_oneof![
+                proptest::collection::vec(inner.clone(), 0..4).prop_map(Into::into),
+                proptest::collection::btree_map(".*", inner, 0..4)
+                    .prop_map(|map| serde_json::Value::Object(map.into_iter().collect())),
+            ]
+        })
+    }
+
+    fn true_depth(value: &serde_json::Value) -> usize {
+        match value {
+            serde_json::Value::Array(items) => 1 + items.iter().map(true_depth).max().unwrap_or(0),
+            serde_json::Value::Object(items) => 1 + items.values().map(true_depth).max().unwrap_or(0),
+            _ => 0,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_json_survives(value in json()) {
+            let sent = serde_json::to_string_pretty(&value).expect("serialisable");
+            prop_assert_eq!(&text(&sent).expect("valid"), &sent);
+            prop_assert_eq!(depth(sent.as_bytes()), true_depth(&value));
+        }
+
+        #[test]
+        fn any_bytes_can_be_shown(bytes in proptest::collection::vec(any::<u8>(), 0..50)) {
+            let shown = serde_json::to_vec(&show(&bytes)).expect("serialisable");
+            prop_assert!(serde_json::from_slice::<&RawValue>(&shown).is_ok());
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! A request as its handler sees it: one [`Request`] with its session, its checked [`query`] and its headers.
+//!
+//! The entry of each route has a [`Contract`], which says what the route supports. [`Request::new`] refuses anything
+//! else, and [`Request::write`] applies what is supported. So a handler cannot ignore a condition or an idempotency key
+//! by forgetting it.
+
+pub mod body;
+pub mod conditions;
+pub mod cursor;
+mod idempotency;
+pub mod media;
+pub mod params;
+pub mod query;
+pub mod range;
+pub mod write;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use http::{HeaderMap, Response, Uri};
+use serde::Serialize;
+
+use self::params::{CONSISTENCY, FORWARD, MIN_REVISION, Param, REDIRECT, TIMEOUT};
+use self::query::Query;
+use crate::reply::error::ApiError;
+use crate::reply::memory::{Budget, Share};
+use crate::reply::rows::Page;
+use crate::{percent, reply};
+use bellwether_api::RequestBody;
+use bellwether_api::admission::LongCalls;
+use bellwether_api::limits::MAX_KEY_BYTES;
+use bellwether_api::long_reads::LongReadQueue;
+use bellwether_base::types::Consistency;
+use bellwether_node::session::{ReadOptions, Session};
+
+/// The limits that all requests of a node share.
+pub struct Shared {
+    pub long_calls: LongCalls,
+    /// Counts the memory of request bodies that are still arriving.
+    pub bodies: Budget,
+    /// Counts the memory of replies that have not been sent yet.
+    pub replies: Budget,
+    /// The queue for long pages and values.
+    pub long_reads: Arc<LongReadQueue>,
+    /// The queue for hashes of the whole store. Each hash has a thread of its own.
+    pub hashes: LongReadQueue,
+}
+
+/// The part of a route's entry that concerns its requests.
+pub struct Contract {
+    /// The length of the path before its parameter.
+    pub prefix_bytes: usize,
+    pub query: &'static [Param],
+    pub supports: Supports,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Supports {
+    /// Whether the request changes something. Only then do the next three fields matter.
+    pub is_write: bool,
+    /// `If-Match` and `If-None-Match`, about the key in the path.
+    pub conditions: bool,
+    pub idempotency: Idempotency,
+    pub forwarding: Forwarding,
+    /// Whether the query goes unchecked, for routes that browsers, scrapers and probes call with parameters of
+    /// their own.
+    pub any_query: bool,
+}
+
+/// The effect of an `Idempotency-Key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Idempotency {
+    Refused,
+    /// The write takes effect once, and a repetition gets the first answer.
+    Replayed,
+    /// The key is not needed, because a repetition does no harm.
+    Harmless,
+}
+
+/// Whether a follower passes a write on to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forwarding {
+    Never,
+    /// With `forward=true`. Otherwise the refusal shows how the cluster works.
+    OnRequest,
+    /// Also waits for a leader, because a client must not lose its lease when the leader changes.
+    Always,
+}
+
+pub struct Request<'a> {
+    /// The node as the sender of this request sees it.
+    pub session: &'a Session,
+    pub shared: &'a Shared,
+    pub query: Query<'a>,
+    /// A handler may take them when it is done with them, so that its reply reuses their memory.
+    pub headers: &'a mut HeaderMap,
+    uri: &'a Uri,
+    contract: &'static Contract,
+}
+
+impl<'a> Request<'a> {
+    /// Refuses a request that asks for anything that its contract does not have.
+    pub fn new(
+        session: &'a Session,
+        shared: &'a Shared,
+        contract: &'static Contract,
+        uri: &'a Uri,
+        headers: &'a mut HeaderMap,
+    ) -> Result<Self, ApiError> {
+        let Contract { supports, query, .. } = contract;
+        if supports.is_write {
+            idempotency::check(supports.idempotency, headers)?;
+            conditions::check(supports.conditions, headers)?;
+        }
+        let query = Query::parse(uri.query().filter(|_| !supports.any_query), query)?;
+        Ok(Self { session, shared, query, headers, uri, contract })
+    }
+
+    /// The rest of the path, as the client sent it.
+    pub fn raw_name(&self) -> &'a str {
+        &self.uri.path()[self.contract.prefix_bytes..]
+    }
+
+    /// The lease, lock or member that the path names: the rest of the path, decoded once.
+    pub fn name(&self) -> Result<Cow<'a, str>, ApiError> {
+        percent::decode(self.raw_name(), false).map_err(|why| ApiError::invalid(format!("the path: {why}")))
+    }
+
+    /// The key that the path names.
+    pub fn key(&self) -> Result<Cow<'a, str>, ApiError> {
+        key_in(self.raw_name())
+    }
+
+    /// All values of a parameter of a route with any query. etcd's health checks have some several times.
+    pub fn all(&self, param: Param) -> Vec<&'a str> {
+        debug_assert!(self.contract.supports.any_query, "other queries have each parameter once");
+        query::pairs(self.uri.query())
+            .filter(|(name, _)| *name == param.name)
+            .map(|(_, value)| value)
+            .collect()
+    }
+
+    /// Reads the body. The share counts the body's memory, and must be kept as long as the body.
+    pub async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Share), ApiError> {
+        body::read(self.headers, body, &self.shared.bodies).await
+    }
+
+    pub fn long_reads(&self) -> &'a LongReadQueue {
+        &self.shared.long_reads
+    }
+
+    /// How long this request may wait.
+    pub fn timeout(&self) -> Duration {
+        self.query.time(TIMEOUT).unwrap_or(self.session.config().request_timeout)
+    }
+
+    pub fn read_options(&self) -> ReadOptions {
+        let consistency = match self.query.text(CONSISTENCY) {
+            Some("linearizable") => Consistency::Linearizable,
+            Some("stale") => Consistency::Stale,
+            _ => Consistency::Local,
+        };
+        let min_revision = self.query.number(MIN_REVISION);
+        ReadOptions { consistency, min_revision, timeout: self.timeout(), awaits_leader: false }
+    }
+
+    /// An empty page for the rows of the reply.
+    pub fn page(&self) -> Page<'a> {
+        Page::new(&self.session.config().memory, &self.shared.replies)
+    }
+
+    /// The reply to a read.
+    pub fn reply(&self, body: &impl Serialize) -> Response<Body> {
+        reply::ok(self.session, body)
+    }
+
+    /// Adds the way to the leader to a handler's refusal, as advice or as a redirect.
+    pub fn refusal(&self, error: ApiError) -> ApiError {
+        let Supports { is_write, forwarding, .. } = self.contract.supports;
+        let error = match forwarding {
+            Forwarding::Never if is_write => {
+                error.or_advise("send the request to leaderUrl, or add ?redirect=true")
+            }
+            Forwarding::OnRequest if !self.query.flag(FORWARD) => {
+                error.or_advise("send the request to leaderUrl, or add ?forward=true or ?redirect=true")
+            }
+            // This node has tried to reach the leader. A read does that by itself.
+            _ => error,
+        };
+        error.or_redirect(self.query.flag(REDIRECT), self.uri)
+    }
+}
+
+fn key_in(rest: &str) -> Result<Cow<'_, str>, ApiError> {
+    let key = percent::decode(rest, false).map_err(|why| ApiError::invalid(format!("the key: {why}")))?;
+    match key.len() {
+        0 => Err(ApiError::invalid("the key is empty")),
+        1..=MAX_KEY_BYTES => Ok(key),
+        _ => Err(ApiError::key_too_long()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_the_rest_of_the_path() {
+        for (rest, key) in [
+            ("a/b", "a/b"),
+            ("a%2Fb", "a/b"),
+            ("/", "/"),
+            ("../x/.", "../x/."),
+            ("%C3%A4", "ä"),
+            ("a+b%20c", "a+b c"),
+            ("%00", "\0"),
+        ] {
+            assert_eq!(key_in(rest).expect(rest), key);
+        }
+        assert!(key_in(&"%61".repeat(MAX_KEY_BYTES)).is_ok());
+        let long = "%61".repeat(MAX_KEY_BYTES + 1);
+        assert_eq!(key_in(&long).expect_err("long").status(), StatusCode::URI_TOO_LONG);
+        for bad in ["", "%", "%ff"] {
+            assert_eq!(key_in(bad).expect_err(bad).status(), StatusCode::BAD_REQUEST);
+        }
+    }
+}

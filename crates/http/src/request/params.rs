@@ -1,0 +1,114 @@
+//! The query parameters of plain HTTP, and the values that each of them takes.
+//!
+//! One name can have different limits on different routes: `limit` is 1000 at most on `/status`, and 10,000 on
+//! `/v1/keys`.
+
+pub use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
+
+/// A query parameter of a route.
+#[derive(Clone, Copy, Debug)]
+pub struct Param {
+    pub name: &'static str,
+    pub takes: Takes,
+    /// A description in a few words.
+    pub about: &'static str,
+}
+
+/// The values of a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Takes {
+    Text,
+    /// `true` or `false`. The name alone means `true`.
+    Flag,
+    /// A number from the first to the second.
+    Number(u64, u64),
+    /// A number that may be negative.
+    Integer,
+    /// A time from the first to the second, in milliseconds. Written as `500ms`, `2s` or `500`.
+    Time(u64, u64),
+    /// The time to live of a lease.
+    TimeToLive,
+    /// A time to live, or `keep`.
+    TimeToLiveOrKeep,
+    /// The id of a lease, in hexadecimal.
+    Lease,
+    OneOf(&'static [&'static str]),
+}
+
+/// Milliseconds that a request may wait at most for its answer. A waiting request holds memory and a place in
+/// a queue.
+pub const MAX_TIMEOUT_MS: u64 = 60_000;
+/// Milliseconds that a request may wait at most for a change, a lock or an election. Most proxies cut longer
+/// ones, and a client can repeat the request.
+pub const MAX_WAIT_MS: u64 = 600_000;
+/// Rows in a reply at most.
+pub const MAX_ROWS: u64 = 10_000;
+/// Keys in the reply of `/status` at most.
+pub const MAX_STATUS_KEYS: u64 = 1000;
+
+impl Takes {
+    /// The smallest and the largest number. Times are in milliseconds.
+    pub fn bounds(self) -> (u64, u64) {
+        match self {
+            Takes::Number(least, most) | Takes::Time(least, most) => (least, most),
+            Takes::TimeToLive | Takes::TimeToLiveOrKeep => {
+                (MIN_TTL_S.unsigned_abs() * 1000, MAX_TTL_S.unsigned_abs() * 1000)
+            }
+            Takes::Text | Takes::Flag | Takes::Integer | Takes::Lease | Takes::OneOf(_) => (0, u64::MAX),
+        }
+    }
+}
+
+const fn param(name: &'static str, takes: Takes, about: &'static str) -> Param {
+    Param { name, takes, about }
+}
+
+const REVISIONS: Takes = Takes::Number(0, u64::MAX);
+
+pub const ACK: Param =
+    param("ack", Takes::OneOf(&["leader", "quorum", "all"]), "the nodes that must have the write on disk");
+pub const AFTER: Param =
+    param("after", REVISIONS, "the fencing token of a leader: the reply waits for another one");
+pub const ALL: Param = param("all", Takes::Flag, "the request is for all keys");
+pub const AT: Param = param("at", Takes::Text, "a revision, a time with its zone, or one such as `10m ago`");
+pub const BEFORE: Param = param("before", Takes::Number(1, u64::MAX), "only versions before this revision");
+pub const BY: Param = param("by", Takes::Integer, "the number to add");
+pub const CONSISTENCY: Param = param(
+    "consistency",
+    Takes::OneOf(&["local", "linearizable", "stale"]),
+    "whether the node may answer from its own state",
+);
+pub const CURSOR: Param = param("cursor", Takes::Text, "the place where the reply before has ended");
+pub const END: Param = param("end", Takes::Text, "the first key after the range");
+pub const EXCERPTS: Param = param("excerpts", Takes::Flag, "only the beginning of each value, as text");
+pub const EXCLUDE: Param = param("exclude", Takes::Text, "a check to leave out");
+pub const FORWARD: Param = param("forward", Takes::Flag, "a follower sends the request to the leader");
+pub const INITIAL: Param = param("initial", Takes::Flag, "send the present keys first");
+pub const KEY: Param = param("key", Takes::Text, "one key");
+pub const KEYS_ONLY: Param = param("keys_only", Takes::Flag, "leave out the values");
+pub const LEARNER: Param = param("learner", Takes::Flag, "the member does not vote");
+pub const LEASE: Param = param("lease", Takes::Lease, "the id of a lease that the client has");
+pub const LIMIT: Param = param("limit", Takes::Number(1, MAX_ROWS), "the number of rows at most");
+pub const MIN_REVISION: Param =
+    param("min_revision", REVISIONS, "wait until the node has reached this revision");
+pub const PREFIX: Param = param("prefix", Takes::Text, "all keys that begin with this text");
+pub const REDIRECT: Param = param("redirect", Takes::Flag, "a follower answers with the URL of the leader");
+pub const REPLACES: Param = param("replaces", Takes::Text, "the member whose place the new one takes");
+pub const REVISION: Param = param("revision", Takes::Number(1, u64::MAX), "a revision of the store");
+pub const SERIALIZABLE: Param =
+    param("serializable", Takes::Text, "with `true`, the node only has to read its own data");
+pub const SINCE: Param = param("since", REVISIONS, "the last revision that the client has");
+pub const START: Param = param("start", Takes::Text, "the first key of the range");
+pub const STATUS_LIMIT: Param =
+    param("limit", Takes::Number(0, MAX_STATUS_KEYS), "the number of keys in the reply at most");
+pub const TIMEOUT: Param =
+    param("timeout", Takes::Time(1, MAX_TIMEOUT_MS), "how long the request may wait for its answer");
+pub const TO: Param = param("to", Takes::Text, "the name of the next leader");
+pub const TTL: Param = param("ttl", Takes::TimeToLive, "how long the lease lives without a renewal");
+pub const TTL_OR_KEEP: Param =
+    param("ttl", Takes::TimeToLiveOrKeep, "how long the key lives, or `keep` for the lease that it has");
+pub const URL: Param = param("url", Takes::Text, "the address of the member");
+pub const VERBOSE: Param = param("verbose", Takes::Text, "list the checks");
+pub const VOTER: Param = param("voter", Takes::Flag, "the learner may vote");
+pub const WAIT: Param =
+    param("wait", Takes::Time(0, MAX_WAIT_MS), "how long the request waits if there is nothing yet");

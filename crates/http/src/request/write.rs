@@ -1,0 +1,171 @@
+//! The one way from a request to a change of the cluster: [`Request::write`].
+
+use axum::body::Body;
+use http::{Response, StatusCode};
+use serde::Serialize;
+
+use super::params::{ACK, FORWARD};
+use super::{Forwarding, Idempotency, Request, conditions, idempotency};
+use crate::reply;
+use crate::reply::error::ApiError;
+use bellwether_base::error::Result;
+use bellwether_base::types::{Ack, MemberName, Revision, Term};
+use bellwether_node::session::ops::Condition;
+use bellwether_node::session::{self, Session, WriteOptions};
+
+/// A change that a handler wants to make.
+pub trait Write: Send {
+    type Result;
+
+    /// Whether [`Write::submit`] passes on the condition.
+    const TAKES_CONDITION: bool = false;
+    /// Whether the reply tells what was found, which is known only when the write is applied.
+    const NEEDS_RESULT: bool = true;
+
+    fn submit(self, writer: &Writer<'_>) -> impl Future<Output = Result<Done<Self::Result>>> + Send;
+}
+
+/// Everything that the request says about how its write is made.
+pub struct Writer<'a> {
+    /// For the parts of a write that every repetition must make again, such as a renewal.
+    pub unkeyed: &'a Session,
+    /// The session with the request's idempotency key, if it has one.
+    pub keyed: Option<Session>,
+    pub condition: Option<Condition>,
+    pub options: WriteOptions,
+}
+
+impl Writer<'_> {
+    pub fn session(&self) -> &Session {
+        self.keyed.as_ref().unwrap_or(self.unkeyed)
+    }
+}
+
+/// The result of a write, and what the headers of its reply say.
+pub struct Done<T> {
+    result: T,
+    stamp: Stamp,
+}
+
+struct Stamp {
+    /// The store's revision after the write, or 0 if it is not known.
+    revision: Revision,
+    /// The leader that took the write, if it was one entry of the log.
+    leader: Option<(Term, MemberName)>,
+    is_replay: bool,
+}
+
+impl<T> Done<T> {
+    /// For a write of several steps, or of none that makes a revision.
+    pub fn at(revision: Revision, result: T) -> Self {
+        Self { result, stamp: Stamp { revision, leader: None, is_replay: false } }
+    }
+
+    /// For one entry of the log whose result is needed.
+    pub fn applied(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Result<Self> {
+        let Done { result, stamp } = Done::acknowledged(written, revision);
+        Ok(Self { result: result.applied()?.0, stamp })
+    }
+
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Done<U> {
+        Done { result: change(self.result), stamp: self.stamp }
+    }
+}
+
+impl<T> Done<session::Written<T>> {
+    /// For one entry of the log, which may not be applied yet.
+    pub fn acknowledged(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Self {
+        let revision = written.reply.as_ref().map_or(0, revision);
+        let leader = Some((written.at.term, written.leader.clone()));
+        Self { stamp: Stamp { revision, leader, is_replay: written.replayed }, result: written }
+    }
+}
+
+/// A write that was made, and is ready to be answered.
+pub struct Written<'a, T> {
+    pub result: T,
+    /// The acknowledgement for which it has waited.
+    pub ack: Ack,
+    stamp: Stamp,
+    session: &'a Session,
+}
+
+impl<T> Written<'_, T> {
+    pub fn reply(&self, body: &impl Serialize) -> Response<Body> {
+        self.stamped(reply::json(StatusCode::OK, body))
+    }
+
+    /// Adds the headers of a write to a reply that the handler has built.
+    pub fn stamped(&self, mut response: Response<Body>) -> Response<Body> {
+        // This node may apply a forwarded write slightly later than it replies.
+        let revision = self.session.revision().max(self.stamp.revision);
+        match &self.stamp.leader {
+            Some((term, leader)) => reply::place(response.headers_mut(), revision, *term, Some(leader)),
+            None => reply::mark(response.headers_mut(), &self.session.leadership(), revision),
+        }
+        if self.stamp.is_replay {
+            idempotency::mark(response.headers_mut());
+        }
+        response
+    }
+}
+
+impl<'a> Request<'a> {
+    /// Makes a write with the condition, the idempotency key and the forwarding that this request asks for.
+    pub async fn write<W: Write>(&self, write: W) -> Result<Written<'a, W::Result>, ApiError> {
+        let writer = self.writer::<W>()?;
+        let Done { result, stamp } = write.submit(&writer).await.map_err(|error| match writer.condition {
+            Some(_) => ApiError::from(error).of_key(&self.key().unwrap_or_default()),
+            None => ApiError::from(error),
+        })?;
+        Ok(Written { result, ack: writer.options.ack, stamp, session: self.session })
+    }
+
+    fn writer<W: Write>(&self) -> Result<Writer<'a>, ApiError> {
+        let supports = self.contract.supports;
+        debug_assert!(supports.is_write, "the route's entry must declare its write");
+        debug_assert!(W::TAKES_CONDITION || !supports.conditions, "this write would ignore its condition");
+
+        let condition = if supports.conditions { conditions::precondition(self.headers)? } else { None };
+        let keyed = match supports.idempotency {
+            Idempotency::Replayed => idempotency::key(self.headers)?.map(|key| self.session.idempotent(key)),
+            Idempotency::Harmless | Idempotency::Refused => None,
+        };
+
+        let timeout = self.timeout();
+        let options = match supports.forwarding {
+            Forwarding::Always => WriteOptions::committed(timeout),
+            Forwarding::OnRequest | Forwarding::Never => {
+                let ack = effective_ack(self.ack(), W::NEEDS_RESULT || condition.is_some());
+                WriteOptions { ack, timeout, forward: self.query.flag(FORWARD), awaits_leader: false }
+            }
+        };
+        Ok(Writer { unkeyed: self.session, keyed, condition, options })
+    }
+
+    fn ack(&self) -> Ack {
+        let named = |name| [Ack::Leader, Ack::Quorum, Ack::All].into_iter().find(|ack| ack.as_str() == name);
+        // The setting is only the default of the parameter.
+        let has_parameter = self.contract.query.iter().any(|param| param.name == ACK.name);
+        let default = if has_parameter { self.session.config().ack } else { Ack::Quorum };
+        self.query.text(ACK).and_then(named).unwrap_or(default)
+    }
+}
+
+/// The acknowledgement for which a write waits. A reply that tells what was found must wait until the write
+/// is applied.
+fn effective_ack(asked: Ack, must_be_applied: bool) -> Ack {
+    if asked == Ack::Leader && must_be_applied { Ack::Quorum } else { asked }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_depends_on_the_outcome_waits_for_it() {
+        assert_eq!(effective_ack(Ack::Leader, true), Ack::Quorum);
+        assert_eq!(effective_ack(Ack::Leader, false), Ack::Leader);
+        assert_eq!(effective_ack(Ack::All, true), Ack::All);
+    }
+}
