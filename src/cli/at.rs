@@ -17,7 +17,19 @@ pub struct AtArgs {
 }
 
 fn parse(text: &str) -> Result<At, String> {
-    At::parse(text, Utc::now(), Some(&Local))
+    let now = Utc::now();
+    let zone = match std::env::var_os("TZ") {
+        // As in the C library, an empty variable means UTC.
+        Some(zone) if zone.is_empty() => return At::parse(text, now, Some(&Utc)),
+        Some(zone) if zone.to_str().is_none_or(|zone| tz::TimeZone::from_posix_tz(zone).is_err()) => zone,
+        _ => return At::parse(text, now, Some(&Local)),
+    };
+
+    // Only a local time needs the zone, and the mistakes of any other text come first.
+    At::parse(text, now, Some(&Utc))?;
+    At::parse(text, now, None::<&Utc>).map_err(|_| {
+        format!("the time zone TZ={zone:?} is unknown; correct it, or add Z or an offset such as +01:00 to the time")
+    })
 }
 
 impl AtArgs {

@@ -170,15 +170,14 @@ impl Resume {
 }
 
 fn failed(error: Error) -> Failure {
-    let oldest = match &error {
-        Error::Compacted { oldest, .. } => *oldest,
-        _ => None,
+    let hint = match &error {
+        Error::Compacted { oldest: Some(oldest), .. } => {
+            format!("use --from {oldest}, or --initial for the present keys")
+        }
+        Error::Compacted { oldest: None, .. } => "watch again with --initial for the present keys".to_owned(),
+        _ => return error.into(),
     };
-    let failure = Failure::from(error);
-    match oldest {
-        Some(oldest) => failure.hint(format_args!("use --from {oldest}, or --initial for the present keys")),
-        None => failure,
-    }
+    Failure::from(error).hint(hint)
 }
 
 fn print(change: &Change, format: Format) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::download::Download;
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
-use crate::reply::{self, NodeStatus};
+use crate::reply::{self, Cluster, NodeStatus};
 use crate::transport::{Ask, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
 
@@ -41,6 +41,8 @@ pub(crate) struct Inner {
     pub out_of_reach: Mutex<Option<String>>,
     /// The index of the endpoint that answered the last read.
     pub reader: AtomicUsize,
+    /// The revision and the cluster of the last list. A watch usually begins there.
+    pub listed: Mutex<(u64, Cluster)>,
     /// Whether the cluster uses idempotency keys, as the last status said.
     pub remembers_writes: AtomicBool,
     /// Whether it would begin to use them for a caller's own key.
@@ -110,6 +112,7 @@ impl Client {
             route: Mutex::default(),
             out_of_reach: Mutex::default(),
             reader: AtomicUsize::new(0),
+            listed: Mutex::default(),
             remembers_writes: AtomicBool::new(false),
             accepts_keys: AtomicBool::new(false),
             idempotency_keys: IdempotencyKeys::new()?,

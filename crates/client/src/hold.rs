@@ -8,6 +8,8 @@
 //! 0              10 s         ...        24 s                  30 s or later
 //! ```
 //!
+//! These times are on a clock that goes on while this machine sleeps, because the cluster does, too.
+//!
 //! A lock is a key of such a lease. A second task watches this key, so a holder also learns at once that
 //! somebody has revoked the lease or deleted the key.
 
@@ -19,9 +21,10 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::options::DEFAULT_TIMEOUT;
+use crate::real_time::{RealTime, sleep_until};
 use crate::reply::{found, odd, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::present;
@@ -238,7 +241,7 @@ impl Queue {
 impl Client {
     /// Grants a lease and renews it in the background.
     pub async fn keep_lease(&self, ttl: Duration) -> Result<KeptLease, Error> {
-        let asked_at = Instant::now();
+        let asked_at = RealTime::now();
         let lease = self.grant_lease(ttl).await?;
         let (loss, (end, ended)) = (Arc::new(watch::Sender::new(None)), oneshot::channel());
         tokio::spawn(keep(self.clone(), lease, asked_at, loss.clone(), ended));
@@ -413,7 +416,7 @@ impl Client {
 async fn keep(
     client: Client,
     lease: Lease,
-    asked_at: Instant,
+    asked_at: RealTime,
     loss: Arc<watch::Sender<Option<Error>>>,
     mut ended: oneshot::Receiver<End>,
 ) {
@@ -433,20 +436,22 @@ async fn keep(
 
 /// Renews a lease, and returns when it may end soon. `confirmed` is a time before which the lease cannot have
 /// been renewed: the time of the request, because nobody knows when the cluster made it.
-async fn until_lost(client: &Client, mut lease: Lease, mut confirmed: Instant) -> Error {
+async fn until_lost(client: &Client, mut lease: Lease, mut confirmed: RealTime) -> Error {
     let mut why = "no node has renewed the lease in time".to_owned();
     loop {
         let lost_at = confirmed + lease.ttl * 4 / 5;
         sleep_until(confirmed + lease.ttl / 3).await;
         let renewed = loop {
-            let asked_at = Instant::now();
-            match timeout_at(lost_at, client.renew_lease_within(lease.id, lease.ttl / 3)).await {
-                Ok(Ok(Some(renewed))) => break (renewed, asked_at),
-                Ok(Ok(None)) => return lost_because("the lease has ended"),
-                Ok(Err(error)) => why = format!("the lease could not be renewed: {error}"),
-                Err(_) => return lost_because(why),
+            let asked_at = RealTime::now();
+            tokio::select! { biased;
+                () = sleep_until(lost_at) => return lost_because(why),
+                renewed = client.renew_lease_within(lease.id, lease.ttl / 3) => match renewed {
+                    Ok(Some(renewed)) => break (renewed, asked_at),
+                    Ok(None) => return lost_because("the lease has ended"),
+                    Err(error) => why = format!("the lease could not be renewed: {error}"),
+                },
             }
-            sleep(PAUSE).await;
+            sleep_until(lost_at.min(RealTime::now() + PAUSE)).await;
         };
         (lease, confirmed) = renewed;
     }

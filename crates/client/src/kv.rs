@@ -6,8 +6,9 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{self, found, is_replay, odd, parse};
+use crate::reply::{self, Cluster, found, is_replay, odd, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::{Row, present};
 use crate::target::Target;
@@ -46,11 +47,14 @@ pub struct Pages {
     keys_only: bool,
     /// The place where the next page begins.
     next: Next,
+    cluster: Cluster,
 }
 
 enum Next {
     Beginning,
     From(String),
+    /// After a key that does not fit into `start`.
+    Cursor(String),
     End,
 }
 
@@ -99,6 +103,7 @@ struct PageBody<'a> {
     count: usize,
     more: bool,
     next: Option<String>,
+    cursor: Option<String>,
     #[serde(borrow)]
     keys: Vec<Row<'a>>,
 }
@@ -219,6 +224,7 @@ impl Client {
             rows: PAGE_ROWS,
             keys_only: false,
             next: Next::Beginning,
+            cluster: Cluster::default(),
         }
     }
 
@@ -277,7 +283,7 @@ impl Pages {
     /// After an error, call this function again to continue with the same page.
     pub async fn next(&mut self) -> Result<Option<Page>, Error> {
         let start = match &self.next {
-            Next::Beginning => None,
+            Next::Beginning | Next::Cursor(_) => None,
             Next::From(start) => Some(start),
             Next::End => return Ok(None),
         };
@@ -291,18 +297,25 @@ impl Pages {
         if self.keys_only {
             target = target.with("keys_only", true);
         }
+        if let Next::Cursor(cursor) = &self.next {
+            target = target.with("cursor", cursor);
+        }
         let read = Read::new(self.options.on(target), self.options.timeout);
-        let response = found(self.client.read(read).await?)?;
+        let response = found(self.client.read(Read { headers: self.cluster.headers(), ..read }).await?)?;
+
         let body: PageBody = parse(&response)?;
         let entries: Result<Vec<_>, _> = body.keys.into_iter().map(Row::entry).collect();
         let entries = entries.map_err(|why| odd(&response, why))?;
-        self.next = match (body.more, body.next) {
-            (false, _) => Next::End,
-            (true, Some(start)) => Next::From(start),
-            (true, None) => {
+        self.next = match (body.more, body.cursor, body.next) {
+            (false, ..) => Next::End,
+            (true, Some(cursor), _) => Next::Cursor(cursor),
+            (true, None, Some(start)) => Next::From(start),
+            (true, None, None) => {
                 return Err(odd(&response, "the list cannot continue after a key that is not text"));
             }
         };
+        self.cluster.learn(response.headers());
+        *lock(&self.client.inner.listed) = (body.revision, self.cluster.clone());
         self.options.revision = Some(body.revision);
         // Another node may answer next, and it may not have reached this revision yet.
         self.options.min_revision = Some(body.revision);

@@ -15,6 +15,7 @@ mod kv;
 mod leader;
 mod lease;
 mod options;
+mod real_time;
 mod reply;
 mod requests;
 mod revert;

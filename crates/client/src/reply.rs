@@ -309,6 +309,29 @@ pub(crate) fn written(response: &Response<Bytes>) -> Result<Written, Error> {
     })
 }
 
+/// The header that names a cluster. A node refuses a request that names another one than its own.
+const CLUSTER: &str = "x-bellwether-cluster";
+
+/// The cluster to which a revision belongs. It is unknown before the first reply, and with older nodes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cluster(Option<String>);
+
+impl Cluster {
+    pub fn of(headers: &HeaderMap) -> Self {
+        Self(headers.get(CLUSTER).and_then(|id| id.to_str().ok()).map(str::to_owned))
+    }
+
+    /// Takes the cluster of a reply, unless one is known already.
+    pub fn learn(&mut self, headers: &HeaderMap) {
+        self.0 = self.0.take().or(Self::of(headers).0);
+    }
+
+    /// The headers of a request that is only for this cluster.
+    pub fn headers(&self) -> Vec<(&'static str, String)> {
+        self.0.iter().map(|id| (CLUSTER, id.clone())).collect()
+    }
+}
+
 /// Whether the answer is that of an earlier attempt.
 pub(crate) fn is_replay(response: &Response<Bytes>) -> bool {
     response.headers().get("idempotent-replay").is_some_and(|value| value == "true")

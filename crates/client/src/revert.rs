@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::Method;
 use serde::Deserialize;
 
-use crate::reply::{found, odd, parse};
+use crate::reply::{Cluster, found, odd, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::value::Encoding;
@@ -48,9 +48,9 @@ pub enum RevertAction {
 pub struct Difference {
     pub key: Key,
     pub action: RevertAction,
-    /// The beginning of the value that the revert replaces, for people.
+    /// An excerpt of the value that the revert replaces, for people.
     pub from: Option<String>,
-    /// The beginning of the old value.
+    /// An excerpt of the old value.
     pub to: Option<String>,
     /// The lease of the old value.
     pub lease: Option<LeaseId>,
@@ -66,6 +66,7 @@ pub struct Revert {
     /// The place where the next part begins.
     cursor: Option<String>,
     has_ended: bool,
+    cluster: Cluster,
 }
 
 #[derive(Deserialize)]
@@ -98,7 +99,16 @@ impl Client {
     /// The empty prefix stands for all keys. Nothing is written before [`Revert::confirm`].
     pub fn preview_revert(&self, prefix: &str, revision: u64, since: Option<u64>) -> Revert {
         let (client, prefix) = (self.clone(), prefix.to_owned());
-        Revert { client, prefix, revision, since, writes: false, cursor: None, has_ended: false }
+        Revert {
+            client,
+            prefix,
+            revision,
+            since,
+            writes: false,
+            cursor: None,
+            has_ended: false,
+            cluster: Cluster::default(),
+        }
     }
 }
 
@@ -121,13 +131,16 @@ impl Revert {
         }
         let target = Target::new("/v1/revert").with("prefix", &self.prefix).with("revision", self.revision);
         let target = target.with_some("since", self.since).with_some("cursor", self.cursor.as_ref());
+        // In another cluster, the revisions of the preview would select other states.
+        let headers = self.cluster.headers();
         let response = found(if self.writes {
             let write = Write::new(Method::POST, target.with("all", self.prefix.is_empty()), PART_TIMEOUT);
-            self.client.write(Write { repeat: Repeat::Harmless, ..write }).await?
+            self.client.write(Write { repeat: Repeat::Harmless, headers, ..write }).await?
         } else {
-            self.client.read(Read::new(target, PART_TIMEOUT)).await?
+            self.client.read(Read { headers, ..Read::new(target, PART_TIMEOUT) }).await?
         })?;
 
+        self.cluster.learn(response.headers());
         let PartBody { since, next, changes } = parse(&response)?;
         let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
             let key = rows::key(key, key_encoding).map_err(|why| odd(&response, why))?;

@@ -3,6 +3,7 @@
 //! A watch reads `GET /v1/watch` from one node. The server sends one event for each revision, and its id is
 //! the revision. If the connection breaks, the watch asks the next node for everything after the last revision
 //! that the caller has got. So nothing is missed and nothing comes twice, whatever happens to the nodes.
+//! If the cluster itself is replaced, that revision means nothing any more, and the watch ends with an error.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{self, Meaning, odd};
+use crate::reply::{self, Cluster, Meaning, odd};
 use crate::requests::Deadline;
 use crate::rows::Row;
 use crate::sse::{Event, Parser};
@@ -46,6 +48,7 @@ pub struct Watch {
     range: KeyRange,
     /// All changes up to this revision have been returned.
     revision: u64,
+    cluster: Cluster,
     /// The index of the endpoint that is asked first.
     node: usize,
     stream: Option<Stream>,
@@ -93,10 +96,12 @@ impl Client {
             Some(revision) => revision,
             None => self.newest_revision(range).await?,
         };
+        let (listed, cluster) = lock(&self.inner.listed).clone();
         let mut watch = Watch {
             client: self.clone(),
             range: range.clone(),
             revision,
+            cluster: if listed == revision { cluster } else { Cluster::default() },
             node: self.inner.reader.load(Ordering::Relaxed),
             stream: None,
             patience: DEFAULT_TIMEOUT,
@@ -140,7 +145,8 @@ impl Watch {
     /// Waits for the next changes.
     ///
     /// After [`Error::Unreachable`] and other errors that pass, call this function again: nothing is missed.
-    /// After [`Error::Compacted`], read the present state and start a new watch. The function can be used in
+    /// After [`Error::Compacted`], which also reports that another cluster now answers, read the present state and
+    /// start a new watch. The function can be used in
     /// `tokio::select!`, because nothing is lost when it is cancelled.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         loop {
@@ -188,11 +194,11 @@ impl Watch {
         Ok(())
     }
 
-    async fn open(&self) -> Result<Result<Stream, Again>, Error> {
+    async fn open(&mut self) -> Result<Result<Stream, Again>, Error> {
         let endpoints = &self.client.inner.endpoints;
         let node = &endpoints[self.node % endpoints.len()];
         let target = Target::new("/v1/watch").with_range(&self.range).with("since", self.revision);
-        let ask = Ask::get(target.as_str());
+        let ask = Ask { headers: self.cluster.headers(), ..Ask::get(target.as_str()) };
         let begun = timeout(BEGIN_TIMEOUT, self.client.inner.transport.begin(node, &ask));
         let response = match begun.await.unwrap_or(Err(SendError::Late)) {
             Ok(response) => response,
@@ -203,6 +209,7 @@ impl Watch {
         };
         let (head, body) = response.into_parts();
         if head.status.is_success() {
+            self.cluster.learn(&head.headers);
             return Ok(Ok(Stream { body, parser: Parser::default(), heard_at: Instant::now() }));
         }
         let body = timeout(BEGIN_TIMEOUT, Limited::new(body, MAX_REFUSAL_BYTES).collect()).await;
