@@ -152,6 +152,59 @@ async fn logins_denials_and_changes_of_users_are_recorded_without_credentials() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_denied_request_has_one_record() {
+    let audit = Audit::new();
+    let cluster = Cluster::started(1, &[audit.setting(), ("METRICS_NEED_LOGIN", "true")]).await;
+    cluster.put(0, "/key/a", "1").await.expect(200);
+    ask_everybody(&cluster, &[("ann", "READ", "a", "b")]).await;
+    let token = log_in(&cluster, "ann").await;
+    let as_ann = async |request: Request| cluster.ask(0, request.header("authorization", &token)).await;
+
+    // These replies only show less to her.
+    for target in ["/status", "/v1/facts", "/v1/leases"] {
+        as_ann(Request::get(target)).await.expect(200);
+    }
+    as_ann(Request::post("/v1/revert?prefix=a&revision=1&since=2", "")).await.expect(403);
+    as_ann(Request::put("/key/a", "2")).await.expect(403);
+    for target in ["/key/b", "/v1/keys", "/v1/history/b", "/v1/changes", "/v1/locks/b", "/v1/top"] {
+        as_ann(Request::get(target)).await.expect(403);
+    }
+    cluster.get(0, "/metrics").await.expect(401);
+
+    audit.find(json!({"operation": "metrics"})).await;
+    let denied = records_in(&audit.path).into_iter().filter(|record| record["outcome"] == "denied");
+    let operations: Vec<Value> = denied.map(|record| record["operation"].clone()).collect();
+    assert_eq!(
+        operations,
+        ["revert", "put", "get", "range", "history", "changes", "range", "request", "metrics"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_members_without_an_operator_are_recorded() {
+    let audit = Audit::new();
+    let cluster = Cluster::started(3, &[audit.setting()]).await;
+    let [replaced, moved] = crate::support::others(cluster.wait_leader().await);
+    let id = async |node| cluster.status(node).await.expect("a status")["memberId"].clone();
+
+    let old = id(replaced).await;
+    cluster.kill9(replaced);
+    cluster.wipe(replaced);
+    cluster.start(replaced).await;
+    cluster.wait_leader().await;
+    let new = id(replaced).await;
+    for (operation, member) in [("member-add", &new), ("member-promote", &new), ("member-remove", &old)] {
+        audit.find(json!({"operation": operation, "member": member, "user": null, "outcome": "ok"})).await;
+    }
+
+    let member = id(moved).await;
+    cluster.kill9(moved);
+    cluster.move_to_another_port(moved);
+    cluster.start(moved).await;
+    audit.find(json!({"operation": "member-update", "member": member, "url": cluster.url(moved)})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_write_without_an_answer_is_recorded_as_unknown() {
     let audit = Audit::new();
     let lab = Lab::started_with(&[PATIENT, audit.setting()]).await;

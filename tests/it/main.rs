@@ -48,6 +48,7 @@ mod monitoring;
 mod moves;
 mod narration;
 mod openapi;
+mod other_histories;
 mod overload;
 mod page;
 mod policies;

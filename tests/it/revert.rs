@@ -27,7 +27,7 @@ async fn fill(cluster: &Cluster, keys: usize) {
 }
 
 /// Waits until the last write is so old that the next one gets a time of its own. Returns a time in between.
-async fn pause() -> SystemTime {
+pub async fn pause() -> SystemTime {
     let between = SystemTime::now() + Duration::from_secs(1);
     let has_passed =
         || async { between.elapsed().ok().filter(|it| it.as_millis() > 1).ok_or("too early".to_owned()) };
@@ -68,6 +68,14 @@ async fn commands_read_and_revert_at_a_time() {
     is_refused(user.run(&in_berlin("2025-10-26 02:30")).await, 2, "occurs twice");
     is_refused(user.run(&in_berlin("2025-03-30 02:30")).await, 2, "does not exist");
     is_refused(user.run(&in_berlin("2999-01-01 12:00")).await, 2, "in the future");
+    for zone in ["Europe/Berln", "CEST", ":/no/such/file"] {
+        is_refused(
+            user.run(&format!("TZ={zone} bellwether ls --at '2026-01-31 12:00'")).await,
+            2,
+            "is unknown",
+        );
+        user.done(&format!("TZ={zone} bellwether ls --at {time}")).await;
+    }
     is_refused(user.run("bellwether revert --prefix app/").await, 2, "needs a time");
     is_refused(user.run("bellwether revert --prefix '' --at 2").await, 2, "--all");
 }
@@ -237,6 +245,102 @@ async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
     assert!(ran.out.contains("and 2480 more") && ran.out.ends_with("2500 restored, 0 changed, 0 deleted\n"));
     assert_eq!(revision(&user.node).await, at + 4, "the first part is not written twice");
     user.done("bellwether export --format jsonl | cmp - before.jsonl").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_was_restored_and_deleted_is_not_restored_again() {
+    let user = User::new().await;
+    user.done("bellwether put p/taken 1; bellwether put p/left 1; bellwether del --prefix p/").await;
+    let revert = "bellwether revert --prefix p/ --at 3 --since 4";
+    user.done(&format!("{revert}; bellwether del p/taken")).await;
+
+    is_refused(user.run(revert).await, 4, "conflict: p/taken ");
+    assert_eq!(user.done("bellwether ls p/").await.out, "p/left  1\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_leaves_locks_as_they_are() {
+    let user = User::new().await;
+    let post = async |target: &str| user.node.post(0, target, "").await.expect(200).json();
+    let released = post("/v1/locks/released?ttl=600s").await["lease"].as_str().expect("a lease").to_owned();
+    let at = revision(&user.node).await;
+    user.node.delete(0, &format!("/v1/locks/released?lease={released}")).await.expect(200);
+    let token = post("/v1/locks/held?ttl=600s").await["fencingToken"].clone();
+    user.put("mistake", "1").await;
+
+    let ran = user.done(&format!("bellwether revert --prefix '' --all --at {at}")).await;
+    assert!(ran.out.ends_with("0 restored, 0 changed, 1 deleted\n"), "{ran:?}");
+    user.node.get(0, "/v1/locks/held").await.expect_json(200, json!({"fencingToken": token}));
+    user.node.get(0, "/v1/locks/released").await.expect_json(200, json!({"held": false}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
+    let user = User::new().await;
+    let etcd = Etcd::at(&user.node, 0);
+    let long = (0..20).map(|n| format!("p/{}{n:02}", "k".repeat(70_000)).into_bytes());
+    let keys: Vec<Vec<u8>> = long.chain([b"p/\xfe".to_vec(), b"p/\xff".to_vec()]).collect();
+    for key in &keys {
+        etcd.kv()
+            .put(PutRequest { key: key.clone().into(), ..PutRequest::default() })
+            .await
+            .expect("written");
+    }
+    let at = revision(&user.node).await;
+    user.done("bellwether del --prefix p/").await;
+
+    // The keys exist first only at the target, then only at the newest revision.
+    for (at, done) in [(at, "22 restored, 0 changed, 0 deleted"), (1, "0 restored, 0 changed, 22 deleted")] {
+        let ran = user.done(&format!("bellwether revert --prefix p/ --at {at} | tail -1")).await;
+        assert!(ran.out.trim() == done && ran.told.contains("too much for one transaction"), "{ran:?}");
+    }
+
+    let then = ReadOptions { revision: Some(at), ..ReadOptions::default() };
+    let mut pages = client(&user.node).pages(&bellwether_client::KeyRange::prefix("p/"), &then).with_rows(3);
+    let mut listed = Vec::new();
+    while let Some(page) = pages.next().await.expect("a page") {
+        listed.extend(page.entries.iter().map(|entry| entry.key.as_bytes().to_vec()));
+    }
+    assert!(listed == keys, "{} keys", listed.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_preview_shows_where_values_differ() {
+    let user = User::new().await;
+    let same = format!("1{}", "0123456789".repeat(9));
+    user.put("p/long", &format!("{same}1")).await;
+    user.put("p/plain", "1").await;
+    user.put("p/long", &format!("{same}2")).await;
+    let lease = user.node.put(0, "/key/p/plain?ttl=600s", "1").await.expect(200).json()["lease"].clone();
+
+    let lease = lease.as_str().expect("a lease");
+    let expected =
+        format!("~ p/long  …5678901234567892 -> …5678901234567891\n~ p/plain  1 (lease {lease}) -> 1\n");
+    let ran = user.done("bellwether revert --prefix p/ --at 3 --dry-run").await;
+    assert!(ran.out.starts_with(&expected), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_was_ahead_selects_no_wrong_state() {
+    let node = Cluster::started(1, &[("LAB", "true")]).await;
+    let set_clock = async |ms: u64| node.put(0, "/v1/lab/clock", &json!({"aheadMs": ms}).to_string()).await;
+    let at = async |time| {
+        node.get(0, &format!("/v1/revision?at={}", humantime::format_rfc3339_millis(time))).await
+    };
+    node.put(0, "/key/before", "1").await.expect(200);
+    let before_jump = pause().await;
+    set_clock(86_400_000).await.expect(200);
+    node.put(0, "/key/ahead", "1").await.expect(200);
+    set_clock(0).await.expect(200);
+    assert!(node.get(0, "/v1/revision?at=1ms+ago").await.expect(400).text().contains("ambiguous"));
+    assert_eq!(revision(&node).await, 3);
+
+    node.put(0, "/key/after", "1").await.expect(200);
+    let after_jump = pause().await;
+    node.put(0, "/key/mistake", "1").await.expect(200);
+    at(after_jump).await.expect_json(200, json!({"revision": 4}));
+    assert!(at(before_jump).await.expect(400).text().contains("from 2 to 3"));
+    assert_eq!(revision(&node).await, 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -61,6 +61,27 @@ fn each_service_of_the_node_names_only_those_below_it() {
     nowhere("a service knows what stands on it", upwards);
 }
 
+/// The layers of the HTTP crate, from the lowest to the highest.
+const LAYERS: [&str; 4] = ["reply", "request", "handlers", "routes"];
+
+#[test]
+fn each_layer_of_http_names_only_those_below_it() {
+    let mut upwards = Vec::new();
+    for (file, text) in sources(&["crates/http/src"]) {
+        let Some(rank) =
+            LAYERS.iter().position(|it| file.starts_with(root().join("crates/http/src").join(it)))
+        else {
+            continue;
+        };
+        let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+        let is_above =
+            |line: &&str| LAYERS[rank + 1..].iter().any(|it| line.contains(&format!("crate::{it}")));
+        let above = code.lines().filter(|line| !line.trim_start().starts_with("//")).filter(is_above);
+        upwards.extend(above.map(|line| format!("{}: {line}", file.display())));
+    }
+    nowhere("a layer knows what stands on it", upwards);
+}
+
 /// Only in `advice.rs` does a test make sure that advice cannot destroy the last copy of the data.
 #[test]
 fn advice_about_data_directories_is_in_one_module() {

@@ -20,8 +20,10 @@
 //!
 //! Local reads guarantee less. Leave them out of the history.
 //!
-//! [`check_watches`] judges the events of watches.
+//! [`check_watches`] judges the events of watches, and [`coordination`] judges leases, locks, elections, repeated
+//! writes and transactions.
 
+pub mod coordination;
 mod history;
 mod http;
 mod model;

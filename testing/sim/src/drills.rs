@@ -181,6 +181,16 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
             let rot = (0..3).map(|node| (5000 + 3500 * node as u64, Fault::Rot(node, Files::Values)));
             script(&mut plan, rot.chain([(16_000, Fault::Crash(Whom::All))]).collect());
         }
+        Bug::RenewalIgnored
+        | Bug::WaiterJumpsTheQueue
+        | Bug::RepetitionExecuted
+        | Bug::OnlyFirstComparison => {
+            (plan.clients, plan.coordinates) = (1, true);
+        }
+        Bug::ElectionReadLocally => {
+            (plan.clients, plan.coordinates) = (1, true);
+            again_and_again(&mut rng, faults, 500..1500, |_| vec![Fault::Partition(Whom::Follower(0))]);
+        }
         Bug::DirectoryNotWatched => {
             // There is time for each node to rejoin, but only if it notices the loss.
             let deleted = [(FOUNDED, Fault::Delete(1)), (6500, Fault::Delete(2))];

@@ -13,10 +13,12 @@ use std::time::{Duration, SystemTime};
 use bellwether_base::env::fake_disk::DiskStats;
 use bellwether_base::env::{planted, random};
 use bellwether_check::{DEFAULT_STEPS, check};
+use bellwether_testkit::coordination::ROLES;
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;
 
 use crate::cluster::{Cluster, Failures, host};
+use crate::coordinators::SimulatedNodes;
 use crate::environment::Environment;
 use crate::guests::Guests;
 use crate::judge::Observer;
@@ -172,6 +174,7 @@ fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
         failures.borrow_mut().push(verdict.to_string());
     }
     failures.borrow_mut().extend(workload.facts.verdict());
+    failures.borrow_mut().extend(workload.coordination.verdict().err().map(|broken| broken.to_string()));
     failures.borrow_mut().extend(watches.verdict(&workload.facts));
     if let Some(from) = plan.serves_from
         && !workload.acknowledged_within(from..plan.ends)
@@ -241,6 +244,13 @@ fn carry_out(
     for id in 0..plan.watchers {
         add_client(&mut sim, &format!("w{id}"), watches.clone().follow(workload.clone(), id));
     }
+    for (id, role) in (0..).zip(ROLES).filter(|_| plan.coordinates) {
+        let (nodes, workload, seed) =
+            (SimulatedNodes::new(plan, workload.clone()), workload.clone(), plan.seed);
+        add_client(&mut sim, &format!("k{id}"), async move {
+            workload.coordination.client(&nodes, role, seed ^ (id << 32)).await;
+        });
+    }
     add_client(&mut sim, "observer", Observer::new(plan).run(workload.clone(), failures.clone()));
     for (i, commits) in plan.commits.iter().enumerate() {
         let (check, failures) = (liveness::check(*commits, plan.nodes()), failures.clone());
@@ -265,6 +275,7 @@ fn carry_out(
     let mut cluster = Cluster::new(sim, plan, failures, lab.clone(), tally);
     let result = drive(&mut cluster, plan, workload);
     let simulated = cluster.sim.elapsed();
+    workload.coordination.kinds().into_iter().for_each(|kind| tally.add(kind));
     let mut fired = tally.counts();
     fired.extend(lab.struck());
     *rest.borrow_mut() = Rest { fired, disk: cluster.disk_stats(), files: cluster.files(), simulated };

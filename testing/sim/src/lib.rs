@@ -21,6 +21,7 @@ compile_error!(
 );
 
 pub mod cluster;
+mod coordinators;
 pub mod drills;
 pub mod environment;
 pub mod facts;

@@ -163,6 +163,8 @@ pub struct Plan {
     pub clients: u32,
     /// The number of clients that follow every change and sometimes compact the history.
     pub watchers: u32,
+    /// True if further clients use leases, a lock, an election, repeated writes and transactions.
+    pub coordinates: bool,
     /// The time that clients give a server.
     pub deadline: Duration,
     /// True if the nodes support faults of single messages.
@@ -275,6 +277,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         election: POLICIES[rng.random_range(0..POLICIES.len() + 1).saturating_sub(1)],
         clients: 4,
         watchers: 2,
+        coordinates: true,
         ends: length,
         ..Plan::on_any_network(seed)
     };

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_check::{Action, Call, Condition, Outcome, Recorder, Seen};
+use bellwether_testkit::coordination::Coordination;
 use bellwether_testkit::workload::{self, KEYS_AT_ONCE, Turns, key_name, outcome};
 use bellwether_testkit::{Failure, Reply, Request};
 use rand::rngs::SmallRng;
@@ -65,6 +66,7 @@ enum Look {
 pub struct Workload {
     pub recorder: Recorder,
     pub facts: Facts,
+    pub coordination: Coordination,
     nodes: usize,
     /// The longest time that servers may wait, in the form of a query parameter.
     deadline: String,
@@ -80,6 +82,7 @@ impl Workload {
         Self {
             recorder: Recorder::default(),
             facts: Facts::new(nodes),
+            coordination: Coordination::default(),
             nodes,
             deadline: format!("{}ms", plan.deadline.as_millis()),
             stopped: Cell::default(),

@@ -119,7 +119,10 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
         "cloned",
         "supervisor",
         "moved aside",
-    ] {
+    ]
+    .into_iter()
+    .chain(bellwether_testkit::coordination::KINDS)
+    {
         assert!(fired.get(kind).is_some_and(|times| *times > 0), "no {kind} ever struck: {fired:?}");
     }
     for nodes in [3, 5] {

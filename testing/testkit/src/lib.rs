@@ -20,13 +20,15 @@
 //! - A [`Request`] travels over TCP, TLS or the simulated network. Its [`Failure`] says whether the node may
 //!   have received it, because the checker must know whether a write may have taken effect.
 //! - The [`workload`] module has the clients for real processes, and the parts that the simulation's clients
-//!   have in common with them.
+//!   have in common with them. [`Coordinators`] use leases, locks, elections, repeated writes and transactions.
 //!
 //! Tests run on busy machines, so they never wait for a fixed time: [`eventually`] repeats a check until a
 //! generous deadline.
 
 mod certs;
 mod cluster;
+pub mod coordination;
+mod coordinators;
 mod http;
 mod ports;
 mod process;
@@ -43,6 +45,7 @@ use tempfile::TempDir;
 pub use self::http::{Failure, Reply, Request, Session, Stream, connected};
 pub use certs::Certs;
 pub use cluster::{Cluster, NODES, etcd_version};
+pub use coordinators::Coordinators;
 pub use ports::free_ports;
 pub use process::Process;
 pub use rng::Rng;

@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bellwether_testkit::Coordinators;
 use serde_json::json;
 
 use super::{CLIENTS, repeat};
@@ -36,6 +37,7 @@ struct Episode {
     /// Empty unless the fault needs small disks.
     disks: Vec<SmallDisk>,
     workload: Workload,
+    coordinators: Coordinators,
     observer: Observer,
     rng: Rng,
 }
@@ -107,7 +109,8 @@ impl Episode {
         };
         let observer = Observer::start(&lab.cluster.ports());
         let workload = Workload::start(&lab.cluster, Settings { seed, clients: CLIENTS });
-        Some(Self { lab, disks, workload, observer, rng: Rng::new(seed) })
+        let coordinators = Coordinators::start(&lab.cluster, seed);
+        Some(Self { lab, disks, workload, coordinators, observer, rng: Rng::new(seed) })
     }
 
     async fn strike(&mut self, fault: Fault) {
@@ -126,6 +129,7 @@ impl Episode {
     /// Checks the history. Returns the number of operations.
     async fn judge(self) -> usize {
         let history = self.workload.finish().await;
+        self.coordinators.finish().await;
         self.observer.expect_one_leader_a_term();
         self.lab.cluster.wait_equal_hashes().await;
         history.len()

@@ -1,0 +1,96 @@
+//! The cluster at an address is replaced by another one, in which the same revisions mean something else.
+
+use bellwether_client::{Error, KeyRange, ReadOptions};
+use serde_json::json;
+
+use crate::revert::pause;
+use crate::support::{Cluster, Request, client, done};
+
+const CLUSTER: &str = "x-bellwether-cluster";
+
+async fn set_up_again(node: &Cluster) {
+    node.stop(0).await;
+    node.wipe(0);
+    node.start(0).await;
+    node.wait_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_lists_and_reverts_notice_another_cluster() {
+    let node = Cluster::started(1, &[]).await;
+    let fill = async || {
+        for key in ["a", "b", "c"] {
+            node.put(0, &format!("/key/{key}"), "1").await.expect(200);
+        }
+    };
+    fill().await;
+    let (client, all) = (client(&node), KeyRange::All);
+    let mut watch = client.watch(&all, None).await.expect("a watch");
+    let mut pages = client.pages(&all, &ReadOptions::default()).with_rows(1);
+    let listed = pages.next().await.expect("read").expect("a page").revision;
+    let mut revert = client.preview_revert("", 1, None);
+    revert.next().await.expect("a preview");
+
+    set_up_again(&node).await;
+    let browser = Request::get("/v1/watch").header("last-event-id", "4");
+    node.ask(0, browser).await.expect_json(410, json!({"code": "compacted"}));
+    // Now the revisions alone give nothing away.
+    fill().await;
+    for error in [
+        watch.next().await.err(),
+        client.watch(&all, Some(listed)).await.err(),
+        pages.next().await.err(),
+        revert.confirm().next().await.err(),
+    ] {
+        assert!(matches!(&error, Some(Error::Compacted { oldest: None, .. })), "{error:?}");
+    }
+
+    let listing = client.list(&all, &ReadOptions::default()).await.expect("read");
+    assert_eq!(listing.entries.len(), 3);
+    client.watch(&all, Some(listing.revision)).await.expect("a watch of the new cluster");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_with_its_cluster_or_its_date_fits_no_other_cluster() {
+    let node = Cluster::started(1, &[]).await;
+    node.put(0, "/key/a", "1").await.expect(200);
+    let old = node.get(0, "/key/a").await.expect(200);
+    let (cluster, date) = (old.header(CLUSTER).expect("an id"), old.header("last-modified").expect("a date"));
+    let tagged = || Request::get("/key/a").header("if-none-match", "\"2\"");
+    let (of_script, of_cache) =
+        (tagged().header(CLUSTER, cluster), tagged().header("if-modified-since", date));
+    for request in [&of_script, &of_cache] {
+        node.ask(0, request.clone()).await.expect(304);
+    }
+
+    pause().await;
+    set_up_again(&node).await;
+    assert_eq!(node.put(0, "/key/a", "2").await.etag(), old.etag());
+    node.ask(0, of_script).await.expect_json(410, json!({"code": "other-cluster"}));
+    node.ask(0, of_cache).await.expect_json(200, json!({"value": 2}));
+    let swap = Request::put("/key/a", "3").header("if-match", "\"2\"");
+    node.ask(0, swap.clone().header(CLUSTER, cluster))
+        .await
+        .expect_json(410, json!({"outcome": "not_applied"}));
+    node.ask(0, swap).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_write_after_a_restore_can_be_undone_by_its_time() {
+    let node = Cluster::started(1, &[]).await;
+    node.put(0, "/key/a", "1").await.expect(200);
+    let dir = tempfile::tempdir().expect("a directory");
+    let (backup, data) = (dir.path().join("backup.db").display().to_string(), node.data_dir(0));
+    done(&["snapshot", "save", &backup, "--endpoint", &node.url(0)]);
+    node.stop(0).await;
+    node.wipe(0);
+    let (data, port) = (data.display().to_string(), node.port(0).to_string());
+    done(&["snapshot", "restore", &backup, "--data-dir", &data, "--port", &port, "--node-id", node.name(0)]);
+    node.start(0).await;
+    node.wait_leader().await;
+
+    let time = humantime::format_rfc3339_millis(pause().await).to_string();
+    node.put(0, "/key/a", "2").await.expect(200);
+    done(&["revert", "--prefix", "a", "--at", &time, "--endpoint", &node.url(0)]);
+    node.get(0, "/key/a").await.expect_json(200, json!({"value": 1}));
+}
