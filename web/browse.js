@@ -4,7 +4,7 @@
 
 import { el, plural, reconcile, setText, visible } from "./dom.js";
 import { folderOf, makeFolderButtons } from "./folder.js";
-import { ask, why } from "./http.js";
+import { ask, nextPage, why } from "./http.js";
 import { mayReadAll, readablePrefix } from "./rights.js";
 
 const PAGE = 100;
@@ -16,9 +16,9 @@ function behindFolder(folder) {
   return `${folder.slice(0, -1)}0`;
 }
 
+/** `start` has the parameter that says where the page begins. */
 async function fetchKeys(base, prefix, start) {
-  const query = new URLSearchParams({ prefix, limit: PAGE, excerpts: true, consistency: "stale" });
-  if (start) query.set("start", start);
+  const query = new URLSearchParams({ prefix, limit: PAGE, excerpts: true, consistency: "stale", ...start });
   const reply = await ask(base, `/v1/keys?${query}`, { quiet: true });
   if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
   if (!reply.ok) throw new Error(why(reply));
@@ -26,8 +26,8 @@ async function fetchKeys(base, prefix, start) {
 }
 
 async function fetchFlat(base, prefix, start) {
-  const { keys, next, count, revision } = await fetchKeys(base, prefix, start);
-  return { rows: keys, next: next ?? null, count, revision };
+  const page = await fetchKeys(base, prefix, start);
+  return { rows: page.keys, next: nextPage(page), count: page.count, revision: page.revision };
 }
 
 /** At least a page of rows, if there are so many: {rows, next, count, revision}. A row is a key or {folder, count}. */
@@ -50,7 +50,7 @@ async function fetchFolders(base, prefix, start) {
 }
 
 /** Adds a page's keys and folders to the rows. */
-function readFolders({ keys, count, more, next }, prefix, rows) {
+function readFolders({ keys, count, more, ...place }, prefix, rows) {
   for (let index = 0; index < keys.length; index++) {
     const { key, keyEncoding } = keys[index];
     const slash = keyEncoding ? -1 : key.indexOf("/", prefix.length);
@@ -65,10 +65,10 @@ function readFolders({ keys, count, more, next }, prefix, rows) {
     while (keys[index + 1]?.key.startsWith(folder)) index++;
     row.count = index + 1 - begin;
     if (index === keys.length - 1 && more) {
-      return { next: behindFolder(folder), skipped: { row, left: count - begin } };
+      return { next: { start: behindFolder(folder) }, skipped: { row, left: count - begin } };
     }
   }
-  return { next: more ? (next ?? null) : null, skipped: null };
+  return { next: nextPage(place), skipped: null };
 }
 
 /** `open(key)` is called for the key that the user selects. */
@@ -97,7 +97,7 @@ export function makeBrowser(desk, open) {
   );
   let typing = null;
   /** Where each page up to this one began. */
-  let starts = [""];
+  let starts = [{}];
   let next = null;
   /** Only the newest request may draw. */
   let latest = 0;
@@ -110,7 +110,7 @@ export function makeBrowser(desk, open) {
   };
   const show = (prefix) => {
     search.value = prefix;
-    return turn([""]);
+    return turn([{}]);
   };
 
   const load = async () => {

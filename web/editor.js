@@ -4,7 +4,7 @@
 import { askFirst } from "./dialog.js";
 import { bytes, el, number, saveFile, setText } from "./dom.js";
 import { makeHistory } from "./history.js";
-import { ask } from "./http.js";
+import { ask, sameCluster } from "./http.js";
 import { keyPath } from "./desk.js";
 import { mayWrite, mayWriteSome } from "./rights.js";
 import { isJson, valueOf } from "./text.js";
@@ -19,6 +19,8 @@ export function makeEditor(desk, open, changed) {
   let key = null;
   let stored = null;
   let etag = null;
+  /** The headers that name the cluster to which the tag belongs. */
+  let cluster = {};
   /** The text that the page has put into the field. */
   let filled = "";
   /** The revision of the member at the last request. */
@@ -121,6 +123,7 @@ export function makeEditor(desk, open, changed) {
   const take = (reply) => {
     stored = { ...reply.json, ...valueOf(reply) };
     etag = reply.headers.get("ETag") ?? `"${stored.revision}"`;
+    cluster = sameCluster(reply);
   };
 
   /** `request` fetches the open key. */
@@ -178,7 +181,7 @@ export function makeEditor(desk, open, changed) {
 
   const condition = () => {
     if (!guard.checked) return {};
-    return stored ? { "If-Match": etag } : { "If-None-Match": "*" };
+    return stored ? { "If-Match": etag, ...cluster } : { "If-None-Match": "*" };
   };
   const store = (text) => {
     if (key === null && name.value === "") return name.focus();
@@ -195,7 +198,7 @@ export function makeEditor(desk, open, changed) {
       danger: true,
     });
     if (!sure) return;
-    const reply = await desk.request("DELETE", key, { headers: guard.checked ? { "If-Match": etag } : {} });
+    const reply = await desk.request("DELETE", key, { headers: guard.checked ? condition() : {} });
     if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
     if (!reply.ok) return;
     changed();
@@ -209,9 +212,10 @@ export function makeEditor(desk, open, changed) {
     if (key === null || revision === looked) return;
     looked = revision;
     const asked = key;
-    const headers = etag ? { "If-None-Match": etag } : {};
+    const headers = etag ? { "If-None-Match": etag, ...cluster } : {};
     const reply = await ask(node.url, `${keyPath(key)}?consistency=stale`, { headers, quiet: true });
     if (key !== asked) return;
+    if (reply.status === 410) return tellNotice("The cluster was replaced.", reload());
     if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());
     // A member that is behind shows an older value.
     if (!reply.ok || reply.json.revision <= (stored?.revision ?? 0)) return;

@@ -4,7 +4,7 @@
 import { actionButton, perform } from "./action.js";
 import { askFirst, tell } from "./dialog.js";
 import { el, plural, saveFile } from "./dom.js";
-import { ask, why } from "./http.js";
+import { ask, nextPage, sameCluster, why } from "./http.js";
 import { revertAll } from "./revert.js";
 import { mayReadAll, mayWriteAll } from "./rights.js";
 import { rawItems, rawMember, rawMembers } from "./text.js";
@@ -53,19 +53,19 @@ export function folderOf(prefix) {
 async function exportAll(prefix, desk) {
   const lines = [];
   let leftOut = 0;
-  const query = new URLSearchParams({ prefix, limit: PAGE });
-  for (let next = ""; next !== undefined;) {
-    const reply = await ask(desk.node().url, `/v1/keys?${query}`);
+  let [place, headers] = [{}, {}];
+  while (place) {
+    const query = new URLSearchParams({ prefix, limit: PAGE, ...place });
+    const reply = await ask(desk.node().url, `/v1/keys?${query}`, { headers });
     if (!reply.ok) return tell(`The export failed: ${why(reply)}`, false);
     for (const row of rawItems(reply.text, "keys")) {
       const line = lineOf(row, folderOf(prefix).length);
       if (line) lines.push(line);
       else leftOut++;
     }
-    next = reply.json.next;
+    const next = nextPage(reply.json);
     // All pages show the same revision.
-    query.set("start", next);
-    query.set("revision", reply.json.revision);
+    [place, headers] = [next && { ...next, revision: reply.json.revision }, sameCluster(reply)];
   }
   const name = `${folderOf(prefix).split("/").at(-2) ?? "keys"}.jsonl`;
   saveFile(name, new Blob(lines));
@@ -175,6 +175,7 @@ async function deleteAll(prefix, desk, then) {
       url: desk.node().url,
       path: `/v1/keys?${new URLSearchParams({ prefix, ...desk.writeOptions() })}`,
       method: "DELETE",
+      headers: sameCluster(reply),
     }),
     ({ deleted }) => `${plural(deleted, "key")} deleted.`,
     then,

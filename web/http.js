@@ -72,6 +72,18 @@ function parse(text) {
   }
 }
 
+/** The headers of a request that goes on from this reply. Another cluster refuses it, because its revisions differ. */
+export function sameCluster(reply) {
+  const id = reply.headers.get("X-Bellwether-Cluster");
+  return id ? { "X-Bellwether-Cluster": id } : {};
+}
+
+/** The parameter of the page of keys after this one, or null at the end. Not every key fits into `start`. */
+export function nextPage({ next, cursor }) {
+  if (cursor !== undefined) return { cursor };
+  return next === undefined ? null : { start: next };
+}
+
 /** The options of a request that send this value as JSON. */
 export function asJson(value) {
   return { headers: { "Content-Type": "application/json" }, body: JSON.stringify(value) };

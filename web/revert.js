@@ -3,7 +3,7 @@
 
 import { askFirst, tell } from "./dialog.js";
 import { el, number, plural, visible } from "./dom.js";
-import { ask, why } from "./http.js";
+import { ask, sameCluster, why } from "./http.js";
 
 /** The changes in a preview. More would make the dialog slow. */
 const SHOWN = 200;
@@ -23,18 +23,19 @@ export async function revertAll(prefix, desk, then) {
       ? `Recorded times are not exact, so it may include changes from just after your time. Revision ${earliestRevision} includes none.`
       : "";
 
-  const plan = await walk(desk, "GET", { prefix, revision });
+  const plan = await walk(desk, "GET", { prefix, revision }, sameCluster(found));
   if (plan.refusal) return tell(`The preview failed: ${why(plan.refusal)}`, false);
-  if (plan.writes === 0) return report(`Nothing to revert to revision ${revision}. ${inexact}`, plan);
+  const places = plan.places > 0 ? `Left as they are: ${plural(plan.places, "key")} of locks or elections. ` : "";
+  if (plan.writes === 0) return report(`Nothing to revert to revision ${revision}. ${places}${inexact}`, plan);
   const count = plural(plan.writes, "key");
-  const again = `revert to revision ${revision} again`;
   const sure = await askFirst({
     title: `Revert ${count} to revision ${revision}?`,
     text: [
       time && `That revision was written at ${new Date(time).toLocaleString("en-GB")}.`,
       inexact,
+      places,
       plan.transactions > 1 &&
-        `This is too much for one transaction, and takes ${plan.transactions}. Readers see the states in between. If it stops halfway, only the first keys are reverted: ${again} to finish.`,
+        `This is too much for one transaction, and takes ${plan.transactions}. Readers see the states in between. If it stops halfway, only the first keys are reverted.`,
     ],
     detail: list([...plan.staying, ...plan.shown], plan.writes - plan.shown.length),
     button: `Revert ${count}`,
@@ -42,12 +43,20 @@ export async function revertAll(prefix, desk, then) {
   });
   if (!sure) return;
 
-  const done = await walk(desk, "POST", { prefix, revision, since: plan.since, ...desk.writeOptions() });
-  then();
-  const sum = `${number(done.writes)} of ${count} reverted`;
-  if (!done.refusal) return report(`${sum}.`, done);
-  const doubt = done.refusal.json?.outcome === "not_applied" ? "" : " More may have been reverted.";
-  report(`${sum}, then: ${why(done.refusal)}.${doubt} To finish, ${again}.`, done);
+  // Every attempt has the same `since`. With a new one, it would overwrite what others have done since the preview.
+  const parameters = { prefix, revision, since: plan.since, ...desk.writeOptions() };
+  for (;;) {
+    const done = await walk(desk, "POST", parameters, sameCluster(found));
+    then();
+    const sum = `${number(done.writes)} of ${count} reverted`;
+    if (!done.refusal) return report(`${sum}.`, done);
+
+    const doubt = done.refusal.json?.outcome === "not_applied" ? "" : " More may have been reverted.";
+    const text = `${sum}, then: ${why(done.refusal)}.${doubt}`;
+    const mayPass = done.refusal.status === 0 || done.refusal.status >= 429;
+    if (!mayPass) return report(text, done);
+    if (!(await askFirst({ title: "The revert has stopped", text, button: "Continue" }))) return;
+  }
 }
 
 /** Only the browser knows the user's time zone. The member explains any text that it does not accept. */
@@ -62,13 +71,14 @@ function withZone(text) {
 }
 
 /** Asks for all parts, and sums them up. `refusal` is the reply at which it stopped. */
-async function walk(desk, method, parameters) {
+async function walk(desk, method, parameters, headers) {
   const query = new URLSearchParams(parameters);
-  const sum = { writes: 0, transactions: 0, shown: [], staying: [] };
+  const sum = { writes: 0, transactions: 0, places: 0, shown: [], staying: [] };
   for (;;) {
-    const reply = await ask(desk.node().url, `/v1/revert?${query}`, { method });
+    const reply = await ask(desk.node().url, `/v1/revert?${query}`, { method, headers });
     if (!reply.ok) return { ...sum, refusal: reply };
-    const { since, next, changes } = reply.json;
+    const { since, next, changes, places = 0 } = reply.json;
+    sum.places += places;
     const writes = changes.filter(({ action }) => SIGNS[action]);
     sum.writes += writes.length;
     sum.transactions += Math.sign(writes.length);

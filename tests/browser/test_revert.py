@@ -78,3 +78,27 @@ def test_a_large_folder_is_reverted_to_a_local_time(page, cluster):
     expect(page.get_by_text("1,200 of 1,200 keys reverted.")).to_be_visible()
     assert cluster.run("ls", "large/", "--count", "--linearizable") == "1200\n"
     cluster.run("del", "--prefix", "large/")
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_a_revert_that_stopped_goes_on_from_the_same_preview(page, cluster):
+    at = cluster.put("again/taken", 1)
+    cluster.run("del", "again/taken")
+    clusters = []
+
+    def lose_answer(route):
+        if route.request.method != "POST" or clusters:
+            return route.continue_()
+        clusters.append(route.request.headers.get("x-bellwether-cluster"))
+        route.fetch()
+        return route.abort()
+
+    page.route("**/v1/revert?*", lose_answer)
+    dialog = preview(page, cluster, "again/", at)
+    dialog.get_by_role("button", name="Revert 1 key").click()
+    expect(dialog).to_contain_text("More may have been reverted.")
+    cluster.run("del", "again/taken")
+    dialog.get_by_role("button", name="Continue").click()
+    expect(dialog).to_contain_text("again/taken stays: it was changed meanwhile")
+    assert cluster.get("again/taken") is None
+    assert clusters == [cluster.states()["node-1"]["clusterId"]]
