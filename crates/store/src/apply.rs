@@ -16,6 +16,7 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
 use super::index::{Key, Latest};
+use super::queues::Written;
 use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 use super::row::{Row, RowId, TailRow};
 use super::state::{StoreState, read_row};
@@ -395,15 +396,16 @@ impl StoreState {
     /// command on a single key counts as 0, because the number of commands in a batch has its own
     /// limit.
     pub fn is_long(&self, batch: &CommandBatch) -> bool {
-        batch.commands.iter().map(|command| self.rows_of(command)).sum::<usize>() > LONG_ROWS
+        let written = Written::by(batch);
+        batch.commands.iter().map(|command| self.rows_of(command, &written)).sum::<usize>() > LONG_ROWS
     }
 
     /// The number of rows that the command reads or changes, without one row for each of its
     /// operations.
-    fn rows_of(&self, command: &Command) -> usize {
+    fn rows_of(&self, command: &Command, written: &Written<'_>) -> usize {
         match &command.op {
             Some(Op::Delete(delete)) => self.rows_in(&delete.key, &delete.range_end),
-            Some(Op::Txn(txn)) => self.rows_of_txn(txn),
+            Some(Op::Txn(txn)) => self.rows_of_txn(txn, written),
             Some(Op::LeaseRevoke(revoke)) => self.leases.key_count(revoke.id),
             Some(Op::LeaseExpire(expire)) => expire.ids.iter().map(|id| self.leases.key_count(*id)).sum(),
             _ => 0,
@@ -414,20 +416,21 @@ impl StoreState {
         if range_end.is_empty() { 0 } else { self.index.live_in(&KeyRange::of_request(key, range_end)) }
     }
 
-    fn rows_of_txn(&self, txn: &Txn) -> usize {
+    fn rows_of_txn(&self, txn: &Txn, written: &Written<'_>) -> usize {
         let compares = txn.compares.iter().map(|compare| self.rows_in(&compare.key, &compare.range_end));
         let operations = txn.success.iter().chain(&txn.failure).map(|operation| match &operation.op {
             Some(txn_op::Op::Range(range)) => {
                 let rows = self.rows_in(&range.key, &range.range_end);
                 let query = RangeQuery::from(range);
-                match self.leases.queues.candidates(&query, rows).filter(|_| query.at.is_none()) {
+                let candidates = self.leases.queues.candidates(&query, rows);
+                match candidates.filter(|_| query.at.is_none() && !written.disturb(&range.key)) {
                     Some(keys) => keys.len(),
                     None if is_cut_early(range) => rows.min(range.limit as usize),
                     None => rows,
                 }
             }
             Some(txn_op::Op::Delete(delete)) => self.rows_in(&delete.key, &delete.range_end),
-            Some(txn_op::Op::Txn(nested)) => self.rows_of_txn(nested),
+            Some(txn_op::Op::Txn(nested)) => self.rows_of_txn(nested, written),
             Some(txn_op::Op::Put(_)) | None => 0,
         });
         compares.chain(operations).sum()

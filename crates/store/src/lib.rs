@@ -34,7 +34,7 @@
 //! Every page that leaves the table is `verified`, and a `scrub` reads those that nobody asks for. A store that
 //! has found [damage](Store::damage_found) writes nothing any more, and the next start can [`repair`] the table.
 //!
-//! `times` knows when each revision was made.
+//! `times` knows when each revision was made, and `timeline` finds the revision of a time.
 //!
 //! A `snapshot` is the table after one flush, as a stream of bytes for another member. A `backup`
 //! has the same content in the format of etcd's tools. The state `hash` compares replicas, no
@@ -84,6 +84,7 @@ mod state;
 mod sweep;
 mod table;
 mod tail;
+mod timeline;
 mod times;
 mod txn;
 mod types;
@@ -115,7 +116,8 @@ pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
-pub use times::{NoRevision, Times};
+pub use timeline::{CLOCKS_DIFFER_MS, NoRevision, Present};
+pub use times::Times;
 pub use types::{
     AppliedMembership, AppliedState, Change, HistoryPage, HistoryRow, KeyHistory, KeyRange, KeyValue,
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,

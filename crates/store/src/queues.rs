@@ -6,11 +6,14 @@
 //!
 //! It is only a shortcut. It is derived from the keys, and a query that it cannot answer exactly takes the usual way.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::types::{KeyRange, RangeQuery, RevisionBounds, SortBy};
+use bellwether_base::proto::log::command::Op;
+use bellwether_base::proto::log::{CommandBatch, Put, Txn, txn_op};
 use bellwether_base::types::Revision;
 
 /// Clients ask for one contender. With a high limit, there is little to save.
@@ -22,8 +25,9 @@ pub fn queue_of(key: &[u8], lease: i64) -> Option<&[u8]> {
         return None;
     }
     let (prefix, last) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
-    let named = i64::from_str_radix(std::str::from_utf8(last).ok()?, 16).ok()?;
-    (named == lease).then_some(prefix)
+    let last = std::str::from_utf8(last).ok()?;
+    let is_as_clients_write_it = !last.starts_with(['0', '+']) && !last.contains(char::is_uppercase);
+    (i64::from_str_radix(last, 16) == Ok(lease) && is_as_clients_write_it).then_some(prefix)
 }
 
 /// The places of one queue, each with its create revision.
@@ -94,4 +98,48 @@ fn first<'a>(mut places: impl Iterator<Item = &'a (Revision, Bytes)>, count: usi
     let last = taken.last().map(|(created, _)| *created);
     taken.extend(places.take_while(|(created, _)| Some(*created) == last));
     taken.into_iter().map(|(_, key)| key).collect()
+}
+
+/// The keys that a batch may write. They decide whether a queue still has its shortcut in the middle of that batch.
+pub(super) struct Written<'a> {
+    batch: &'a CommandBatch,
+    /// The prefix of each place with `false`, and each other key with `true`. Most batches never need them.
+    names: OnceCell<BTreeSet<(&'a [u8], bool)>>,
+}
+
+impl<'a> Written<'a> {
+    pub fn by(batch: &'a CommandBatch) -> Self {
+        Self { batch, names: OnceCell::new() }
+    }
+
+    /// Whether one of them has this prefix, but is no place in that queue.
+    pub fn disturb(&self, prefix: &[u8]) -> bool {
+        let names = self.names.get_or_init(|| {
+            let mut names = BTreeSet::new();
+            for command in &self.batch.commands {
+                match &command.op {
+                    Some(Op::Put(put)) => names.extend([name_of(put)]),
+                    Some(Op::Increment(increment)) => names.extend([(&increment.key[..], true)]),
+                    Some(Op::Txn(txn)) => add_names(txn, &mut names),
+                    _ => {}
+                }
+            }
+            names
+        });
+        names.range((prefix, true)..).next().is_some_and(|(name, _)| name.starts_with(prefix))
+    }
+}
+
+fn add_names<'a>(txn: &'a Txn, names: &mut BTreeSet<(&'a [u8], bool)>) {
+    for operation in txn.success.iter().chain(&txn.failure) {
+        match &operation.op {
+            Some(txn_op::Op::Put(put)) => names.extend([name_of(put)]),
+            Some(txn_op::Op::Txn(nested)) => add_names(nested, names),
+            _ => {}
+        }
+    }
+}
+
+fn name_of(put: &Put) -> (&[u8], bool) {
+    queue_of(&put.key, put.lease).map_or((&put.key, true), |prefix| (prefix, false))
 }

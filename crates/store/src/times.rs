@@ -39,16 +39,6 @@ pub(super) struct Moment {
 /// A moment that was added or left out (`None`).
 pub(super) type MomentChange = (Revision, Option<Moment>);
 
-/// The reason why a time has no revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoRevision {
-    /// No readable revision is known to be that old.
-    TooOld,
-    /// The recorded times contradict each other, or the present time. The store was at one of these revisions, or at
-    /// one between them.
-    Ambiguous(Revision, Revision),
-}
-
 /// All moments, oldest first.
 #[derive(Default)]
 pub struct Times {
@@ -114,42 +104,10 @@ impl Times {
         self.last_while(|moment| moment.revision <= revision).map(|moment| moment.time_ms)
     }
 
-    /// The revision that was the newest one at this time, among the readable ones from `oldest` to `newest`. Times
-    /// after `credible_ms` have not come yet, so they are from a clock that was ahead.
-    ///
-    /// For example, revisions 2, 3 and 4 have the times 10:00, tomorrow and 10:05. At 10:07, the store was at revision
-    /// 4. Nobody knows whether revision 3 was made before 10:02. From tomorrow on, 10:07 is ambiguous, too, because
-    /// it may as well be the time of revision 4 that was wrong.
-    pub fn revision_at(
-        &self,
-        time_ms: u64,
-        (oldest, newest): (Revision, Revision),
-        credible_ms: u64,
-    ) -> Result<Revision, NoRevision> {
+    /// The moments of the revisions from `oldest` to `newest`.
+    pub(super) fn between(&self, oldest: Revision, newest: Revision) -> &[Moment] {
         let upto = |revision| self.moments.partition_point(|moment| moment.revision <= revision);
-        let moments = &self.moments[upto(oldest).saturating_sub(1)..upto(newest)];
-        let is_later = |moment: &Moment| moment.time_ms > time_ms;
-        let revision_before =
-            |place: usize| moments.get(place).map_or(newest, |it| oldest.max(it.revision - 1));
-
-        // A clock can go back, so the times are not in order, and a binary search would find any of several places.
-        let end = moments.iter().rposition(|moment| !is_later(moment)).map_or(0, |last| last + 1);
-        let (before, after) = moments.split_at(end);
-        if let Some(first) =
-            before.iter().position(|moment| is_later(moment) && moment.time_ms <= credible_ms)
-        {
-            return Err(NoRevision::Ambiguous(revision_before(first), revision_before(end)));
-        }
-        if before.is_empty() {
-            return Err(NoRevision::TooOld);
-        }
-
-        // The next revisions came after that time only if their clock was right. It was not if it has gone back since.
-        let earliest_ms = after.iter().map(|moment| moment.time_ms).min().filter(|ms| *ms <= credible_ms);
-        match after.iter().position(|moment| Some(moment.time_ms) == earliest_ms).unwrap_or(after.len()) {
-            0 => Ok(revision_before(end)),
-            doubtful => Err(NoRevision::Ambiguous(revision_before(end), revision_before(end + doubtful))),
-        }
+        &self.moments[upto(oldest).saturating_sub(1)..upto(newest)]
     }
 
     /// The first readable revision whose time is known, and that time.
@@ -275,38 +233,6 @@ mod tests {
             let (times, times_ms) = noted(pauses.into_iter().map(|pause| { now += pause * pause / 1000; now }));
             check(&times, &times_ms);
             prop_assert_eq!(unpack(&pack(&times.moments)).expect("in order"), times.moments);
-        }
-    }
-
-    #[test]
-    fn a_time_is_refused_where_the_clock_was_wrong() {
-        use NoRevision::{Ambiguous, TooOld};
-        // Revisions 2 to 7, with their seconds.
-        let found = |seconds: [u64; 6], oldest, at_s: u64, now_s: u64| {
-            let (times, _) = noted(seconds.into_iter().map(|second| second * 1000));
-            times.revision_at(at_s * 1000, (oldest, 7), now_s * 1000)
-        };
-        let (right, ahead) = ([10, 20, 30, 40, 50, 60], [10, 20, 930, 940, 50, 60]);
-        let (behind, still_ahead) = ([10, 30, 40, 20, 50, 60], [10, 20, 30, 40, 950, 960]);
-        for (seconds, oldest, at_s, now_s, expected) in [
-            (right, 1, 9, 70, Err(TooOld)),
-            (right, 1, 10, 70, Ok(2)),
-            (right, 1, 39, 70, Ok(4)),
-            (right, 1, 70, 70, Ok(7)),
-            (right, 5, 39, 70, Err(TooOld)),
-            (ahead, 1, 15, 70, Ok(2)),
-            (ahead, 1, 35, 70, Err(Ambiguous(3, 5))),
-            (ahead, 1, 55, 70, Ok(6)),
-            (ahead, 1, 55, 935, Err(Ambiguous(3, 6))),
-            (ahead, 6, 55, 935, Ok(6)),
-            (ahead, 1, 990, 999, Ok(7)),
-            (behind, 1, 15, 70, Err(Ambiguous(2, 4))),
-            (behind, 1, 35, 70, Err(Ambiguous(3, 5))),
-            (behind, 1, 55, 70, Ok(6)),
-            (still_ahead, 1, 35, 70, Ok(4)),
-            (still_ahead, 1, 65, 70, Err(Ambiguous(5, 7))),
-        ] {
-            assert_eq!(found(seconds, oldest, at_s, now_s), expected, "{seconds:?} at {at_s}, now {now_s}");
         }
     }
 

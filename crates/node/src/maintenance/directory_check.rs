@@ -5,6 +5,7 @@
 //! at the look before: `cp` over a directory keeps the files, and changes only their contents. If the copy lacks the
 //! newest segment, the table notices it instead, at its next commit.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use bellwether_base::advice::MOVE_ASIDE;
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::{Workers, disk};
+use bellwether_store::repair::has_damaged_file;
 use bellwether_wal::{Landmark, Log};
 
 /// The time between two looks. For so long, the node may still acknowledge writes that its directory will not have.
@@ -24,11 +26,18 @@ pub struct DirectoryCheck {
     log: Log,
     landmark: Mutex<Option<Landmark>>,
     loss: OnceLock<String>,
+    has_damaged_table: AtomicBool,
 }
 
 impl DirectoryCheck {
     pub fn new(disk: Arc<FencedDisk>, log: Log) -> Self {
-        Self { disk, landmark: Mutex::new(log.landmark()), log, loss: OnceLock::new() }
+        let has_damaged_table = has_damaged_file(&*disk).unwrap_or(false).into();
+        Self { disk, landmark: Mutex::new(log.landmark()), log, loss: OnceLock::new(), has_damaged_table }
+    }
+
+    /// Whether the table from before a repair was still there at the last look. It does not wait for the disk.
+    pub fn has_damaged_table(&self) -> bool {
+        self.has_damaged_table.load(Ordering::Relaxed)
     }
 
     /// The cause and the advice, if a look has found the directory lost.
@@ -42,6 +51,11 @@ impl DirectoryCheck {
         if is_planted(Bug::DirectoryNotWatched) {
             return None;
         }
+        // Only a start makes that file, and only an operator removes it.
+        if self.has_damaged_table() && !has_damaged_file(&*self.disk).unwrap_or(true) {
+            self.has_damaged_table.store(false, Ordering::Relaxed);
+        }
+
         let earlier = std::mem::replace(&mut *self.landmark.lock(), self.log.landmark());
         let displaced = self.disk.displaced().map(|name| disk::displaced(&name));
         let overwritten = || earlier?.check().err().map(|error| format!("{error}. {MOVE_ASIDE}"));

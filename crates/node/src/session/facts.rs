@@ -13,7 +13,6 @@ use bellwether_base::types::Role;
 use bellwether_doctor::{Certificate, Client, Facts, Member};
 use bellwether_raft::view::{MemberView, View};
 use bellwether_store::Access;
-use bellwether_store::repair::has_damaged_file;
 
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
@@ -27,7 +26,7 @@ impl Session {
     /// With authentication on, the caller must have logged in.
     pub fn facts(&self) -> Result<Facts> {
         self.authorize("facts", Access::Login)?;
-        let has_repaired_table = has_damaged_file(&*self.node().world.disk).unwrap_or(false);
+        let has_repaired_table = self.node().directory.has_damaged_table();
         let mut facts =
             Facts { certificates: self.certificates(), has_repaired_table, ..self.measurements() };
         // A caller who may not see the clients still gets the other facts.

@@ -8,12 +8,9 @@ use std::time::Duration;
 
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, NoRevision, Store, Times};
+use bellwether_store::{Access, CLOCKS_DIFFER_MS, NoRevision, Present, Store, Times};
 
-use super::{ReadOptions, Session};
-
-/// A time may be this far ahead of the node's clock, because it may come from another clock.
-const CLOCKS_DIFFER_MS: u64 = 5000;
+use super::Session;
 
 /// The part of the history that a node can read, as of its newest revision.
 pub struct Timeline<'a> {
@@ -22,13 +19,15 @@ pub struct Timeline<'a> {
     pub newest: Revision,
     /// This node's wall clock, in milliseconds since 1970.
     pub now_ms: u64,
+    /// The lease clock at the same time.
+    clock_ms: u64,
 }
 
 impl Session {
     /// Returns the timeline once this node has every acknowledged write. A node that is behind would take its
     /// last revision for the state at all later times.
     pub async fn timeline(&self, timeout: Duration) -> Result<Timeline<'_>> {
-        self.readable(ReadOptions::newest(false, timeout)).await?;
+        let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;
         let node = self.authorize("revision", Access::Login)?;
         let (newest, compacted) = node.store.revisions();
         Ok(Timeline {
@@ -36,6 +35,7 @@ impl Session {
             oldest: compacted.max(1),
             newest,
             now_ms: node.world.clock.now_ms(),
+            clock_ms,
         })
     }
 }
@@ -43,18 +43,18 @@ impl Session {
 impl Timeline<'_> {
     /// The earliest and the latest revision that the store may have had at this time.
     pub fn locate(&self, time_ms: u64) -> Result<(Revision, Revision), NoRevision> {
-        let readable = (self.oldest, self.newest);
-        let at =
-            |time_ms| self.store.with_times(|times| times.revision_at(time_ms, readable, self.credible_ms()));
-        let latest = at(time_ms)?;
+        let Self { oldest, newest, now_ms, clock_ms, .. } = *self;
+        let present = Present { oldest, newest, time_ms: now_ms, clock_ms };
+        let at = |time_ms| self.store.with_times(|times| times.revisions_at(time_ms, present));
+        let (earliest, latest) = at(time_ms)?;
 
         // The first revision of each recorded time was made at exactly that time, and the others a little later.
-        let precision_ms = Times::precision_ms(self.now_ms.saturating_sub(time_ms));
+        let precision_ms = Times::precision_ms(now_ms.saturating_sub(time_ms));
         let certain = match at(time_ms.saturating_sub(precision_ms)) {
-            Ok(revision) | Err(NoRevision::Ambiguous(revision, _)) => revision + 1,
-            Err(NoRevision::TooOld) => self.oldest_time().map_or(self.oldest, |(revision, _)| revision),
+            Ok((revision, _)) | Err(NoRevision::Ambiguous(revision, _)) => revision + 1,
+            Err(NoRevision::TooOld) => self.oldest_time().map_or(oldest, |(revision, _)| revision),
         };
-        Ok((latest.min(certain), latest))
+        Ok((earliest.min(certain), latest))
     }
 
     /// Like [`Timeline::locate`], without the reason for a missing result.
@@ -64,7 +64,7 @@ impl Timeline<'_> {
 
     /// Whether this time has not come yet, even on another good clock.
     pub fn is_future(&self, time_ms: u64) -> bool {
-        time_ms > self.credible_ms()
+        time_ms > self.now_ms + CLOCKS_DIFFER_MS
     }
 
     /// The oldest readable revision whose time is known, and that time.
@@ -72,9 +72,5 @@ impl Timeline<'_> {
         self.store
             .with_times(|times| times.first_from(self.oldest))
             .filter(|(first, _)| *first <= self.newest)
-    }
-
-    fn credible_ms(&self) -> u64 {
-        self.now_ms + CLOCKS_DIFFER_MS
     }
 }

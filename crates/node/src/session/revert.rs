@@ -86,6 +86,16 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<RevertPart> {
+        Ok(self.preview_revert(query, pace, timeout).await?.0)
+    }
+
+    /// Like [`Session::plan_revert`]. Returns also the number of places in queues that differ, and stay as they are.
+    pub async fn preview_revert(
+        &self,
+        query: RevertQuery,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<(RevertPart, u64)> {
         let RevertQuery { range, target, since } = query;
         let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
         let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
@@ -98,25 +108,27 @@ impl Session {
 
         let (mut older, mut newer) = (Rows::new(older, target), Rows::new(newer, since));
         let mut part = RevertPart { since, differences: Vec::new(), next: None };
-        let (mut bytes, mut compared_keys, mut compared_bytes) = (0, 0, 0);
+        let (mut bytes, mut compared_keys, mut compared_bytes, mut places) = (0, 0, 0, 0);
         loop {
             let firsts = [older.first_key(pace).await?, newer.first_key(pace).await?];
-            let Some(key) = firsts.into_iter().flatten().min() else { return Ok(part) };
+            let Some(key) = firsts.into_iter().flatten().min() else { return Ok((part, places)) };
             let (at_target, at_since) = (older.take(&key), newer.take(&key));
             let size = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.value.len());
             // The transaction has each key twice, in the condition and in the write.
             let written_bytes = 2 * key.len() + size(&at_target);
             let is_place = at_target.iter().chain(&at_since).any(|kv| queue_of(&key, kv.lease).is_some());
-            let differs = !is_place && !is_same(at_target.as_ref(), at_since.as_ref());
+            let differs = !is_same(at_target.as_ref(), at_since.as_ref());
 
             let is_full =
                 part.differences.len() == PART_KEYS || (bytes > 0 && bytes + written_bytes > PART_BYTES);
             if (differs && is_full) || compared_keys == COMPARED_KEYS || compared_bytes >= COMPARED_BYTES {
-                return Ok(RevertPart { next: Some(key), ..part });
+                return Ok((RevertPart { next: Some(key), ..part }, places));
             }
             compared_keys += 1;
             compared_bytes += size(&at_target) + size(&at_since);
-            if differs {
+            if differs && is_place {
+                places += 1;
+            } else if differs {
                 bytes += written_bytes;
                 let action = self.action(at_target.as_ref(), at_since.as_ref());
                 part.differences.push(Difference { key, at_target, at_since, action });

@@ -95,6 +95,11 @@ async fn the_head_of_a_long_queue_is_found_without_reading_the_queue() {
         std::iter::repeat_with(|| read.step(|kv| found.push(kv.key))).take_while(|it| *it == Ok(true));
     assert!(steps.count() <= 1 && found == ["q/1"], "{found:?}");
 
+    // A key that is no place makes the read long, even if it comes in the same entry.
     let success = vec![TxnOp { op: Some(txn_op::Op::Range(head.into())) }];
-    assert!(!bench.store.is_long(&batch(0, vec![Op::Txn(pb::Txn { success, ..pb::Txn::default() }).into()])));
+    let read = Command::from(Op::Txn(pb::Txn { success, ..pb::Txn::default() }));
+    for (key, is_long) in [("q/1", false), ("r/1", false), ("q/2", true), ("q/part/1", true), ("q/", true)] {
+        let commands = vec![Op::Put(place(key.to_owned(), 1)).into(), read.clone()];
+        assert_eq!(bench.store.is_long(&batch(0, commands)), is_long, "{key}");
+    }
 }

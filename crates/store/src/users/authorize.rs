@@ -7,6 +7,8 @@
 //! transactions. A command that returns old values needs the permission to read them, and a change
 //! of a lease needs the permission to write the lease's keys.
 
+use std::collections::BTreeSet;
+
 use crate::state::StoreState;
 use crate::types::KeyRange;
 use bellwether_base::proto::log::command::Op;
@@ -97,13 +99,20 @@ impl StoreState {
             return Ok(());
         };
         match &command.op {
-            Some(Op::Put(put)) => self.authorize_put(rights, put),
+            Some(Op::Put(put)) => {
+                authorize_put(rights, put).and_then(|()| self.authorize_lease(rights, put.lease))
+            }
             Some(Op::Delete(delete)) => authorize_delete(rights, delete),
             // The reply tells the value.
             Some(Op::Increment(log::Increment { key, .. })) => {
                 rights.allow(Access::WriteKey(key)).and_then(|()| rights.allow(Access::ReadKey(key)))
             }
-            Some(Op::Txn(txn)) => self.authorize_txn(rights, txn),
+            Some(Op::Txn(txn)) => {
+                // A check of a lease may take a step for each permission, and many puts can share one lease.
+                let mut leases = BTreeSet::new();
+                authorize_txn(rights, txn, &mut leases)?;
+                leases.into_iter().try_for_each(|id| self.authorize_lease(rights, id))
+            }
             Some(Op::LeaseGrant(_)) | None => Ok(()),
             Some(Op::LeaseRevoke(log::LeaseRevoke { id }) | Op::LeaseRenew(log::LeaseRenew { id })) => {
                 self.authorize_lease(rights, *id)
@@ -119,35 +128,37 @@ impl StoreState {
         }
     }
 
-    fn authorize_put(&self, rights: &Rights, put: &Put) -> Result<(), Unauthorized> {
-        rights.allow(Access::WriteKey(&put.key))?;
-        // A key with a lease is deleted when the lease ends. So a caller that may not end the lease
-        // may not attach a key to it either.
-        self.authorize_lease(rights, put.lease)?;
-        if put.prev_kv { rights.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
-    }
-
-    /// The end of a lease deletes its keys, so the caller needs the permission to write all of
-    /// them.
+    /// The end of a lease deletes its keys, so the caller needs the permission to write all of them. A caller that
+    /// may not end the lease may not attach a key to it either.
     fn authorize_lease(&self, rights: &Rights, id: i64) -> Result<(), Unauthorized> {
         let is_allowed = rights.write.contain_all(|start| self.leases.first_key_from(id, start));
         if is_allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
     }
+}
 
-    fn authorize_txn(&self, rights: &Rights, txn: &Txn) -> Result<(), Unauthorized> {
-        for compare in &txn.compares {
-            rights.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
-        }
-        txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.op {
-            Some(txn_op::Op::Range(range)) => {
-                rights.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
-            }
-            Some(txn_op::Op::Put(put)) => self.authorize_put(rights, put),
-            Some(txn_op::Op::Delete(delete)) => authorize_delete(rights, delete),
-            Some(txn_op::Op::Txn(nested)) => self.authorize_txn(rights, nested),
-            None => Ok(()),
-        })
+/// Checks everything but the `leases` of the puts, which it collects.
+fn authorize_txn(rights: &Rights, txn: &Txn, leases: &mut BTreeSet<i64>) -> Result<(), Unauthorized> {
+    for compare in &txn.compares {
+        rights.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
     }
+    txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.op {
+        Some(txn_op::Op::Range(range)) => {
+            rights.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
+        }
+        Some(txn_op::Op::Put(put)) => {
+            leases.insert(put.lease);
+            authorize_put(rights, put)
+        }
+        Some(txn_op::Op::Delete(delete)) => authorize_delete(rights, delete),
+        Some(txn_op::Op::Txn(nested)) => authorize_txn(rights, nested, leases),
+        None => Ok(()),
+    })
+}
+
+/// Checks everything but the lease.
+fn authorize_put(rights: &Rights, put: &Put) -> Result<(), Unauthorized> {
+    rights.allow(Access::WriteKey(&put.key))?;
+    if put.prev_kv { rights.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
 }
 
 fn authorize_delete(rights: &Rights, delete: &Delete) -> Result<(), Unauthorized> {

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Place;
-use crate::session::ops::{Condition, Delete, Granted, KeyRange};
+use super::{Place, if_created_at};
+use crate::session::ops::{Condition, Delete, Granted, KeyRange, Put, TxnOp};
 use crate::session::{Session, WriteOptions};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
@@ -25,8 +25,8 @@ use bellwether_base::types::Revision;
 /// A client's request for a place in a queue.
 pub struct Contender {
     pub session: Session,
-    /// Grants the lease if the request has an idempotency key. Then a repetition gets the same lease, and so the same
-    /// place.
+    /// Grants the lease and sets the value if the request has an idempotency key. Then a repetition gets the same
+    /// lease, and so the same place, and does not replace a value that was proclaimed since.
     pub keyed: Option<Session>,
     pub queue: Vec<u8>,
     pub value: Bytes,
@@ -87,6 +87,9 @@ impl Contender {
         }
 
         let (lease, mut ttl_s) = self.begin_lease(undo).await?;
+        if let Some(keyed) = &self.keyed {
+            keyed.for_part("value").set_value_of_place(queue, lease, self.value.clone(), *timeout).await?;
+        }
         loop {
             // This write is never given up half-way, because it could still put the client into the queue.
             let Some((place, is_first)) = self.line_up(lease, undo).await? else { continue };
@@ -130,9 +133,13 @@ impl Contender {
         let place = lined_up.place;
         let mut written = place.created;
         if lined_up.found.is_some() {
-            let (key, created) = (place.key.clone(), place.created.cast_signed());
-            let (done, _) =
-                self.session.proclaim(key, created, lease, self.value.clone(), self.timeout).await?;
+            let (value, ignore_value) = match self.keyed {
+                Some(_) => (Bytes::new(), true),
+                None => (self.value.clone(), false),
+            };
+            let put = Put { key: place.key.clone(), value, ignore_value, lease, ..Put::default() };
+            let txn = if_created_at(place.key.clone(), place.created.cast_signed(), TxnOp::Put(put));
+            let (done, _) = self.session.txn(txn, WriteOptions::committed(self.timeout)).await?.applied()?;
             if !done.succeeded {
                 return Ok(None);
             }

@@ -284,6 +284,20 @@ impl Session {
         self.txn(txn, WriteOptions::committed(timeout)).await?.applied()
     }
 
+    /// Sets the value of a lease's place, if it has one.
+    async fn set_value_of_place(
+        &self,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+        timeout: Duration,
+    ) -> Result<()> {
+        let key = Queue::of(name).key(lease);
+        let put = TxnOp::Put(Put { key: key.clone(), value, lease, ..Put::default() });
+        let txn = Txn { compares: vec![created_at(key, 0)], success: vec![], failure: vec![put] };
+        self.txn(txn, WriteOptions::committed(timeout)).await?.applied().map(drop)
+    }
+
     /// Returns the holder of the lock, or the leader of the election, if there is one, and the
     /// number of all contenders.
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
