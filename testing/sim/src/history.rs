@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use bellwether_base::env::fake_disk::DiskStats;
 use bellwether_base::env::{planted, random};
 use bellwether_check::{DEFAULT_STEPS, check};
-use bellwether_testkit::coordination::ROLES;
+use bellwether_testkit::coordination::{ROLES, Role};
 use parking_lot::Mutex;
 use tracing_subscriber::layer::SubscriberExt;
 
@@ -244,7 +244,9 @@ fn carry_out(
     for id in 0..plan.watchers {
         add_client(&mut sim, &format!("w{id}"), watches.clone().follow(workload.clone(), id));
     }
-    for (id, role) in (0..).zip(ROLES).filter(|_| plan.coordinates) {
+    // An idempotency key belongs to a user, and the sender becomes another when authentication is enabled.
+    let takes_part = |role| plan.coordinates && !(plan.users && role == Role::Counter);
+    for (id, role) in (0..).zip(ROLES).filter(|(_, role)| takes_part(*role)) {
         let (nodes, workload, seed) =
             (SimulatedNodes::new(plan, workload.clone()), workload.clone(), plan.seed);
         add_client(&mut sim, &format!("k{id}"), async move {
