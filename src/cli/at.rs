@@ -19,9 +19,11 @@ pub struct AtArgs {
 fn parse(text: &str) -> Result<At, String> {
     let now = Utc::now();
     let zone = match std::env::var_os("TZ") {
-        // As in the C library, an empty variable means UTC.
-        Some(zone) if zone.is_empty() => return At::parse(text, now, Some(&Utc)),
-        Some(zone) if zone.to_str().is_none_or(|zone| tz::TimeZone::from_posix_tz(zone).is_err()) => zone,
+        // As in the C library, an empty variable means UTC. These names need no database of zones.
+        Some(zone) if ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"].iter().any(|utc| zone == *utc) => {
+            return At::parse(text, now, Some(&Utc));
+        }
+        Some(zone) if !zone.to_str().is_some_and(is_known) => zone,
         _ => return At::parse(text, now, Some(&Local)),
     };
 
@@ -30,6 +32,13 @@ fn parse(text: &str) -> Result<At, String> {
     At::parse(text, now, None::<&Utc>).map_err(|_| {
         format!("the time zone TZ={zone:?} is unknown; correct it, or add Z or an offset such as +01:00 to the time")
     })
+}
+
+/// Whether chrono uses this value of `TZ`. Otherwise it silently takes another zone.
+fn is_known(zone: &str) -> bool {
+    const DAY_S: i32 = 24 * 3600;
+    let fits = |kind: &tz::LocalTimeType| kind.ut_offset().abs() < DAY_S;
+    tz::TimeZone::from_posix_tz(zone).is_ok_and(|zone| zone.as_ref().local_time_types().iter().all(fits))
 }
 
 impl AtArgs {

@@ -32,6 +32,8 @@ use super::{Failure, output};
 
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
+/// Even without its lease, a command gets a moment to take notice of SIGTERM.
+const LEAST_GRACE: Duration = Duration::from_millis(200);
 /// How often to look whether all processes of a stopped command have ended.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -53,12 +55,13 @@ pub enum End {
 }
 
 /// Runs a command to its end. When `stop` returns, the command gets SIGTERM, and whatever is left of it after
-/// `grace` gets SIGKILL.
+/// `grace` gets SIGKILL. That comes sooner if its lease has less `time_left`, because another holder may begin then.
 pub async fn run(
     job: Job<'_>,
     signals: &mut Signals,
     stop: impl Future<Output = Error>,
     grace: Duration,
+    time_left: impl FnOnce() -> Duration,
 ) -> Result<End, Failure> {
     let terminal = Terminal::open();
     if terminal.is_some() {
@@ -81,7 +84,7 @@ pub async fn run(
     let end = match end {
         Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
         Err(reason) => {
-            running.end_all(grace).await;
+            running.end_all(grace.min(time_left().max(LEAST_GRACE))).await;
             if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
                 terminal.restore_modes();
             }
@@ -97,7 +100,7 @@ pub async fn run(
 /// Runs a command that holds no lease. It has failed also if a signal has interrupted it, whatever its exit code.
 pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
     let program = job.command.first().map(|program| program.to_string_lossy()).unwrap_or_default();
-    let end = run(job, signals, std::future::pending(), GRACE).await?;
+    let end = run(job, signals, std::future::pending(), GRACE, || GRACE).await?;
     match (signals.end(), end) {
         (Some(failure), _) => Err(failure),
         (None, End::Exited(0)) => Ok(()),
@@ -322,7 +325,7 @@ mod tests {
             env: vec![("WORD", Some("a b;c".into()))],
             input: Some(b"input\n".to_vec()),
         };
-        run(job, &mut Signals::listen().expect("signals"), stop, grace).await.expect("a shell")
+        run(job, &mut Signals::listen().expect("signals"), stop, grace, || grace).await.expect("a shell")
     }
 
     #[tokio::test]

@@ -100,7 +100,9 @@ impl Lease {
                 let lease = signals.or_end(client.keep_lease(ttl)).await??;
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
                 let job = Job { command: &command, env, input: None };
-                let end = command::run(job, &mut signals, lease.lost(), lease.ttl() / 5).await;
+                let end =
+                    command::run(job, &mut signals, lease.lost(), lease.ttl() / 5, || lease.time_left())
+                        .await;
                 lock::finish(end, lease.revoke()).await
             }),
         }

@@ -19,8 +19,8 @@ Examples:
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later holder. Systems that \
 the command changes can refuse older numbers. The exit code is that of the command. If the lock is lost, \
-the command gets SIGTERM, and after a fifth of --ttl SIGKILL, and the exit code is 1. The command also ends if \
-this process is killed.";
+the command gets SIGTERM, and SIGKILL after a fifth of --ttl, or at once if the lease has run out during a sleep. \
+The exit code is then 1. The command also ends if this process is killed.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -113,7 +113,7 @@ pub async fn hold(
         ("BELLWETHER_LEASE", Some(held.lease().to_string().into())),
     ];
     let job = Job { command, env, input: None };
-    let end = command::run(job, &mut signals, held.lost(), held.ttl() / 5).await;
+    let end = command::run(job, &mut signals, held.lost(), held.ttl() / 5, || held.time_left()).await;
     finish(end, held.release()).await
 }
 

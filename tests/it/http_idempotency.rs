@@ -214,3 +214,36 @@ async fn history_shows_each_version_with_its_time() {
     assert_eq!((&page["versions"][0]["value"], &page["more"]), (&json!(2), &json!(true)));
     node.get(0, "/v1/history/absent").await.expect(404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_repetition_replaces_no_newer_value_of_an_election() {
+    let node = Cluster::started(1, &[]).await;
+    let send = async |request: Request, key: &str| node.ask(0, request.header("idempotency-key", key)).await;
+    let first = Request::post("/v1/elections/e?ttl=600s", "1");
+    let lease =
+        send(first.clone(), "a").await.expect(200).json()["lease"].as_str().expect("a lease").to_owned();
+    let own = format!("/v1/elections/e?lease={lease}");
+    let requests = [(first, "a"), (Request::post(&own, "2"), "b"), (Request::put(&own, "3"), "c")];
+
+    for (value, (request, key)) in (1..).zip(&requests) {
+        send(request.clone(), key).await.expect(200);
+        node.get(0, "/v1/elections/e").await.expect_json(200, json!({"value": value}));
+    }
+    node.put(0, &own, "4").await.expect(200);
+    for (request, key) in requests {
+        send(request, key).await.expect(200);
+        node.get(0, "/v1/elections/e").await.expect_json(200, json!({"value": 4}));
+    }
+
+    send(Request::post("/v1/elections/other?ttl=600s", "1"), "a").await.expect(422);
+    send(Request::post(&own, "5"), "b").await.expect(422);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reused_key_leaves_the_lease_of_the_first_put() {
+    let node = Cluster::started(1, &[]).await;
+    let put = |value: &'static str| Request::put("/key/a?ttl=600s", value).header("idempotency-key", "k");
+    node.ask(0, put("1")).await.expect(200);
+    node.ask(0, put("2")).await.expect(422);
+    node.get(0, "/key/a").await.expect_json(200, json!({"value": 1}));
+}

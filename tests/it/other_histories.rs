@@ -3,6 +3,7 @@
 use bellwether_client::{Error, KeyRange, ReadOptions};
 use serde_json::json;
 
+use crate::put_back::{keep_copy, put_back};
 use crate::revert::pause;
 use crate::support::{Cluster, Request, client, done};
 
@@ -51,6 +52,32 @@ async fn watches_lists_and_reverts_notice_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_watch_notices_that_its_cluster_was_put_back() {
+    let node = Cluster::started(1, &[]).await;
+    node.stop(0).await;
+    let copy = keep_copy(&node, 0);
+    node.start(0).await;
+    node.wait_leader().await;
+    node.put(0, "/key/a", "1").await.expect(200);
+    let mut watch = client(&node).watch(&KeyRange::All, None).await.expect("a watch");
+    let mut for_later = client(&node).watch(&KeyRange::All, Some(3)).await.expect("a watch");
+
+    node.stop(0).await;
+    put_back(&node, 0, &copy);
+    node.start(0).await;
+    node.wait_leader().await;
+    assert!(matches!(watch.next().await, Err(Error::Compacted { .. })));
+
+    // A caller may wait for a revision that nobody has seen yet.
+    let writes = async {
+        for key in ["a", "b", "c"] {
+            node.put(0, &format!("/key/{key}"), "1").await.expect(200);
+        }
+    };
+    assert_eq!(tokio::join!(for_later.next(), writes).0.map(|changes| changes.revision), Ok(4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tag_with_its_cluster_or_its_date_fits_no_other_cluster() {
     let node = Cluster::started(1, &[]).await;
     node.put(0, "/key/a", "1").await.expect(200);
@@ -59,7 +86,8 @@ async fn a_tag_with_its_cluster_or_its_date_fits_no_other_cluster() {
     let tagged = || Request::get("/key/a").header("if-none-match", "\"2\"");
     let (of_script, of_cache) =
         (tagged().header(CLUSTER, cluster), tagged().header("if-modified-since", date));
-    for request in [&of_script, &of_cache] {
+    let fetched_later = tagged().header("if-modified-since", "Fri, 31 Dec 9999 23:59:59 GMT");
+    for request in [&of_script, &of_cache, &fetched_later] {
         node.ask(0, request.clone()).await.expect(304);
     }
 

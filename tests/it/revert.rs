@@ -68,7 +68,7 @@ async fn commands_read_and_revert_at_a_time() {
     is_refused(user.run(&in_berlin("2025-10-26 02:30")).await, 2, "occurs twice");
     is_refused(user.run(&in_berlin("2025-03-30 02:30")).await, 2, "does not exist");
     is_refused(user.run(&in_berlin("2999-01-01 12:00")).await, 2, "in the future");
-    for zone in ["Europe/Berln", "CEST", ":/no/such/file"] {
+    for zone in ["Europe/Berln", "CEST", "XXX-24", ":/no/such/file"] {
         is_refused(
             user.run(&format!("TZ={zone} bellwether ls --at '2026-01-31 12:00'")).await,
             2,
@@ -270,6 +270,7 @@ async fn a_revert_leaves_locks_as_they_are() {
 
     let ran = user.done(&format!("bellwether revert --prefix '' --all --at {at}")).await;
     assert!(ran.out.ends_with("0 restored, 0 changed, 1 deleted\n"), "{ran:?}");
+    assert!(ran.told.contains("an election: 2 keys"), "{ran:?}");
     user.node.get(0, "/v1/locks/held").await.expect_json(200, json!({"fencingToken": token}));
     user.node.get(0, "/v1/locks/released").await.expect_json(200, json!({"held": false}));
 }
@@ -294,6 +295,12 @@ async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
         let ran = user.done(&format!("bellwether revert --prefix p/ --at {at} | tail -1")).await;
         assert!(ran.out.trim() == done && ran.told.contains("too much for one transaction"), "{ran:?}");
     }
+
+    let folder = format!("f/{}/", "k".repeat(70_000));
+    for n in 0..130 {
+        etcd.put(&format!("{folder}{n}"), "1", 0).await.expect("written");
+    }
+    assert_eq!(user.done("bellwether ls f/ --output raw").await.out, format!("{folder}\n"));
 
     let then = ReadOptions { revision: Some(at), ..ReadOptions::default() };
     let mut pages = client(&user.node).pages(&bellwether_client::KeyRange::prefix("p/"), &then).with_rows(3);
@@ -332,6 +339,7 @@ async fn a_clock_that_was_ahead_selects_no_wrong_state() {
     set_clock(86_400_000).await.expect(200);
     node.put(0, "/key/ahead", "1").await.expect(200);
     set_clock(0).await.expect(200);
+    pause().await;
     assert!(node.get(0, "/v1/revision?at=1ms+ago").await.expect(400).text().contains("ambiguous"));
     assert_eq!(revision(&node).await, 3);
 
@@ -339,7 +347,8 @@ async fn a_clock_that_was_ahead_selects_no_wrong_state() {
     let after_jump = pause().await;
     node.put(0, "/key/mistake", "1").await.expect(200);
     at(after_jump).await.expect_json(200, json!({"revision": 4}));
-    assert!(at(before_jump).await.expect(400).text().contains("from 2 to 3"));
+    // The lease clock shows that the write with the wrong time came later.
+    at(before_jump - Duration::from_millis(500)).await.expect_json(200, json!({"revision": 2}));
     assert_eq!(revision(&node).await, 5);
 }
 

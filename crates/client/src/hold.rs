@@ -13,7 +13,7 @@
 //! A lock is a key of such a lease. A second task watches this key, so a holder also learns at once that
 //! somebody has revoked the lease or deleted the key.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
@@ -23,6 +23,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::real_time::{RealTime, sleep_until};
 use crate::reply::{found, odd, parse};
@@ -59,6 +60,8 @@ pub struct KeptLease {
     client: Client,
     lease: Lease,
     loss: Arc<watch::Sender<Option<Error>>>,
+    /// The lease lives at least until then, unless somebody revokes it.
+    safe_until: Arc<Mutex<RealTime>>,
     /// Tells the task to revoke the lease. `None` after that.
     end: Option<oneshot::Sender<End>>,
 }
@@ -78,6 +81,12 @@ impl KeptLease {
     /// The time after which the lease ends if this program dies.
     pub fn ttl(&self) -> Duration {
         self.lease.ttl
+    }
+
+    /// The time for which the lease lives at least without another renewal. It is zero if this process or its
+    /// machine has slept for too long, and then the work that depends on the lease must stop at once.
+    pub fn time_left(&self) -> Duration {
+        lock(&self.safe_until).saturating_duration_since(RealTime::now())
     }
 
     /// Waits until the lease is lost, and returns [`Error::Lost`]. This is at the latest when four fifths of
@@ -154,6 +163,11 @@ impl Held {
 
     pub fn ttl(&self) -> Duration {
         self.lease.ttl()
+    }
+
+    /// See [`KeptLease::time_left`].
+    pub fn time_left(&self) -> Duration {
+        self.lease.time_left()
     }
 
     /// Waits until the lock is lost, and returns [`Error::Lost`]. See [`KeptLease::lost`].
@@ -244,8 +258,9 @@ impl Client {
         let asked_at = RealTime::now();
         let lease = self.grant_lease(ttl).await?;
         let (loss, (end, ended)) = (Arc::new(watch::Sender::new(None)), oneshot::channel());
-        tokio::spawn(keep(self.clone(), lease, asked_at, loss.clone(), ended));
-        Ok(KeptLease { client: self.clone(), lease, loss, end: Some(end) })
+        let safe_until = Arc::new(Mutex::new(asked_at + lease.ttl));
+        tokio::spawn(keep(self.clone(), lease, safe_until.clone(), loss.clone(), ended));
+        Ok(KeptLease { client: self.clone(), lease, loss, safe_until, end: Some(end) })
     }
 
     /// Waits until all leases and locks that were dropped are released. Call this function before the program
@@ -416,13 +431,13 @@ impl Client {
 async fn keep(
     client: Client,
     lease: Lease,
-    asked_at: RealTime,
+    safe_until: Arc<Mutex<RealTime>>,
     loss: Arc<watch::Sender<Option<Error>>>,
     mut ended: oneshot::Receiver<End>,
 ) {
     let end = tokio::select! {
         end = &mut ended => end,
-        error = until_lost(&client, lease, asked_at) => {
+        error = until_lost(&client, lease, &safe_until) => {
             report(&loss, error);
             ended.await
         }
@@ -434,25 +449,26 @@ async fn keep(
     }
 }
 
-/// Renews a lease, and returns when it may end soon. `confirmed` is a time before which the lease cannot have
-/// been renewed: the time of the request, because nobody knows when the cluster made it.
-async fn until_lost(client: &Client, mut lease: Lease, mut confirmed: RealTime) -> Error {
+/// Renews a lease, and returns when it may end soon. Its time counts from each request, because nobody knows when the
+/// cluster made the renewal.
+async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<RealTime>) -> Error {
     let mut why = "no node has renewed the lease in time".to_owned();
     loop {
-        let lost_at = confirmed + lease.ttl * 4 / 5;
-        sleep_until(confirmed + lease.ttl / 3).await;
-        let renewed = loop {
+        let end = *lock(safe_until);
+        let lost_at = end - lease.ttl / 5;
+        sleep_until(end - lease.ttl * 2 / 3).await;
+        let renewed_until = loop {
             let asked_at = RealTime::now();
             tokio::select! { biased;
                 () = sleep_until(lost_at) => return lost_because(why),
                 renewed = client.renew_lease_within(lease.id, lease.ttl / 3) => match renewed {
-                    Ok(Some(renewed)) => break (renewed, asked_at),
+                    Ok(Some(renewed)) => break asked_at + renewed.ttl,
                     Ok(None) => return lost_because("the lease has ended"),
                     Err(error) => why = format!("the lease could not be renewed: {error}"),
                 },
             }
             sleep_until(lost_at.min(RealTime::now() + PAUSE)).await;
         };
-        (lease, confirmed) = renewed;
+        *lock(safe_until) = renewed_until;
     }
 }

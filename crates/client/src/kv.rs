@@ -18,6 +18,8 @@ use crate::{Ack, Client, Entry, Error, KeyRange, KeyValue, ReadOptions, Value, W
 /// The rows of a page, unless the caller chooses another number. The server also ends a page after some
 /// megabytes.
 const PAGE_ROWS: usize = 1000;
+/// With a longer `start`, a request might exceed the 64 KiB of a head, because a byte can take three in a URL.
+const MAX_START_BYTES: usize = 16 * 1024;
 
 /// The keys of a range, all at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -271,10 +273,11 @@ impl Pages {
     }
 
     /// Begins the next page at this key, for example behind a prefix whose other keys are of no interest. Has no
-    /// effect after the last page.
+    /// effect after the last page, or if the key is too long for a request.
     pub fn skip_to(&mut self, start: impl Into<String>) {
-        if !matches!(self.next, Next::End) {
-            self.next = Next::From(start.into());
+        let start = start.into();
+        if !matches!(self.next, Next::End) && start.len() <= MAX_START_BYTES {
+            self.next = Next::From(start);
         }
     }
 

@@ -67,6 +67,7 @@ pub struct Revert {
     cursor: Option<String>,
     has_ended: bool,
     cluster: Cluster,
+    places: u64,
 }
 
 #[derive(Deserialize)]
@@ -74,6 +75,8 @@ struct PartBody {
     since: u64,
     next: Option<String>,
     changes: Vec<DifferenceRow>,
+    #[serde(default)]
+    places: u64,
 }
 
 #[derive(Deserialize)]
@@ -108,6 +111,7 @@ impl Client {
             cursor: None,
             has_ended: false,
             cluster: Cluster::default(),
+            places: 0,
         }
     }
 }
@@ -116,6 +120,11 @@ impl Revert {
     /// Keys that were changed after this revision stay as they are. It is known after the first part.
     pub fn since(&self) -> Option<u64> {
         self.since
+    }
+
+    /// The number of keys of locks and elections that the preview has found to differ. They stay as they are.
+    pub fn places(&self) -> u64 {
+        self.places
     }
 
     /// Begins again at the first part, and from now on writes each part. The preview must have begun.
@@ -141,13 +150,14 @@ impl Revert {
         })?;
 
         self.cluster.learn(response.headers());
-        let PartBody { since, next, changes } = parse(&response)?;
+        let PartBody { since, next, changes, places } = parse(&response)?;
         let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
             let key = rows::key(key, key_encoding).map_err(|why| odd(&response, why))?;
             Ok(Difference { key, action, from, to, lease })
         };
         let differences = changes.into_iter().map(read).collect::<Result<_, Error>>()?;
         (self.since, self.has_ended, self.cursor) = (Some(since), next.is_none(), next);
+        self.places += places;
         Ok(Some(differences))
     }
 }

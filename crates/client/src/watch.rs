@@ -49,6 +49,8 @@ pub struct Watch {
     /// All changes up to this revision have been returned.
     revision: u64,
     cluster: Cluster,
+    /// Whether a node has reported that revision. Otherwise the caller may have chosen one in the future.
+    is_seen: bool,
     /// The index of the endpoint that is asked first.
     node: usize,
     stream: Option<Stream>,
@@ -102,6 +104,7 @@ impl Client {
             range: range.clone(),
             revision,
             cluster: if listed == revision { cluster } else { Cluster::default() },
+            is_seen: listed == revision,
             node: self.inner.reader.load(Ordering::Relaxed),
             stream: None,
             patience: DEFAULT_TIMEOUT,
@@ -165,7 +168,7 @@ impl Watch {
                     let changes = read_changes(&event.data).inspect_err(|_| self.stream = None)?;
                     // A node must not send a revision twice. If it does, the caller does not notice.
                     if changes.revision > self.revision {
-                        self.revision = changes.revision;
+                        (self.revision, self.is_seen) = (changes.revision, true);
                         return Ok(changes);
                     }
                 }
@@ -177,7 +180,9 @@ impl Watch {
                 // An id without an event moves the watch on while nothing happens.
                 _ => {
                     let revision = event.id.and_then(|id| id.parse().ok());
-                    self.revision = self.revision.max(revision.unwrap_or_default());
+                    if let Some(revision) = revision.filter(|revision| *revision > self.revision) {
+                        (self.revision, self.is_seen) = (revision, true);
+                    }
                 }
             }
         }
@@ -198,7 +203,10 @@ impl Watch {
         let endpoints = &self.client.inner.endpoints;
         let node = &endpoints[self.node % endpoints.len()];
         let target = Target::new("/v1/watch").with_range(&self.range).with("since", self.revision);
-        let ask = Ask { headers: self.cluster.headers(), ..Ask::get(target.as_str()) };
+        let mut headers = self.cluster.headers();
+        // A cluster that was put back from a copy of its files has the same id, but lacks that revision.
+        headers.extend(self.is_seen.then(|| ("last-event-id", self.revision.to_string())));
+        let ask = Ask { headers, ..Ask::get(target.as_str()) };
         let begun = timeout(BEGIN_TIMEOUT, self.client.inner.transport.begin(node, &ask));
         let response = match begun.await.unwrap_or(Err(SendError::Late)) {
             Ok(response) => response,

@@ -15,6 +15,7 @@ const MOVED: &[(&str, &str)] = &[
     ("bellwether_etcd", "bellwether_server::api::etcd"),
     ("bellwether_etcd::takeover", "bellwether_core::node::membership::takeover"),
     ("bellwether_http", "bellwether_server::api::http"),
+    ("bellwether_http::handlers::lab", "bellwether_server::api::http::lab"),
     ("bellwether_node", "bellwether_core::node"),
     ("bellwether_node::data_dir", "bellwether_core::node::storage"),
     ("bellwether_node::event_log", "bellwether_core::node::narrate"),

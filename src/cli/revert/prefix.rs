@@ -37,6 +37,13 @@ impl Reverting {
     pub async fn run(&self, mut revert: Revert, signals: &mut Signals) -> Result<(), Failure> {
         let planned = endpoints::until_end(signals, Call::Read, self.preview(&mut revert)).await?;
         let (revision, keys) = (self.revision, planned.writes());
+        if revert.places() > 0 {
+            output::note(format_args!(
+                "note: left out, as places in the queue of a lock or an election: {}. Their names end with the id \
+                 of their own lease",
+                output::keys(revert.places())
+            ));
+        }
         if keys == 0 {
             return output::line(format_args!(
                 "nothing to revert to revision {revision}{}",

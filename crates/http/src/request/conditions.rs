@@ -4,10 +4,13 @@
 //! A revision means something only within one cluster. A request can name that cluster in [`CLUSTER`], and a cache
 //! reveals another one by the date that it sends with its tag (docs/adr/0057).
 
+use std::time::UNIX_EPOCH;
+
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::query::digits;
 use crate::reply::error::ApiError;
+use bellwether_base::env::panics;
 use bellwether_base::error::Error;
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Condition;
@@ -74,18 +77,25 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> 
 pub fn is_unmodified(
     headers: &HeaderMap,
     current: Revision,
-    date: Option<&HeaderValue>,
+    written_ms: Option<u64>,
 ) -> Result<bool, ApiError> {
     let mut unmodified = false;
     for tag in tags(headers, &header::IF_NONE_MATCH)? {
         if tag != "*" && !tag.contains('"') {
             return Err(malformed());
         }
-        unmodified |= tag == "*" || revision_in(tag) == Some(current);
+        unmodified |= tag == "*" || (revision_in(tag) == Some(current) && !is_older(headers, written_ms)?);
     }
+    Ok(unmodified)
+}
 
-    // The same revision with another date was written in another cluster. A full reply is never wrong.
-    Ok(unmodified && headers.get(header::IF_MODIFIED_SINCE).is_none_or(|known| Some(known) == date))
+/// Whether the client's copy may be from before the key was written. Then its tag is from another cluster.
+fn is_older(headers: &HeaderMap, written_ms: Option<u64>) -> Result<bool, ApiError> {
+    let Some(date) = headers.get(header::IF_MODIFIED_SINCE) else { return Ok(false) };
+    let date = panics::parse(|| httpdate::parse_http_date(date.to_str().ok()?).ok())?;
+    // A date that is not valid is to be ignored (RFC 9110, section 13.1.3).
+    let Some(known) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) else { return Ok(false) };
+    Ok(written_ms.is_none_or(|written_ms| known.as_secs() < written_ms / 1000))
 }
 
 /// The revision in a tag. A proxy that compresses replies adds its name for that: `"7-gzip"`.

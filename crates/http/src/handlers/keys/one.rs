@@ -34,8 +34,8 @@ pub async fn get(request: &mut Request<'_>) -> ApiResult {
     let Some(found) = found else { return Err(ApiError::key_not_found(&key)) };
 
     let permit = request.long_reads().acquire_for(found.value.len()).await?;
-    let (here, date) = (session.leadership(), session.time_of(found.mod_revision).map(reply::date));
-    let mut response = get_reply(std::mem::take(request.headers), &key, &found, date, &here)?;
+    let (here, written_ms) = (session.leadership(), session.time_of(found.mod_revision));
+    let mut response = get_reply(std::mem::take(request.headers), &key, &found, written_ms, &here)?;
     if let Some(permit) = permit {
         permit.end(found.value.len()).await;
     }
@@ -63,10 +63,10 @@ fn get_reply(
     headers: HeaderMap,
     key: &str,
     found: &KeyValue,
-    date: Option<HeaderValue>,
+    written_ms: Option<u64>,
     here: &Leadership,
 ) -> ApiResult {
-    let mut response = if conditions::is_unmodified(&headers, found.mod_revision, date.as_ref())? {
+    let mut response = if conditions::is_unmodified(&headers, found.mod_revision, written_ms)? {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         response
@@ -89,7 +89,7 @@ fn get_reply(
     };
     let headers = response.headers_mut();
     headers.insert(header::ETAG, reply::etag(found.mod_revision));
-    if let Some(date) = date {
+    if let Some(date) = written_ms.map(reply::date) {
         headers.insert(header::LAST_MODIFIED, bellwether_api::passing(date));
     }
     // JSON and raw bytes have the same tag, so a cache must keep them apart.

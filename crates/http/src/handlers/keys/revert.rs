@@ -24,6 +24,9 @@ pub struct RevertReply {
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
     changes: Vec<RevertRow>,
+    /// In a preview, the number of keys of locks and elections that differ, too, and stay as they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    places: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -49,8 +52,10 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let _entered = request.long_reads().enter()?;
     let query = asked(request).await?;
     let target = query.target;
-    let part = request.session.plan_revert(query, request.long_reads(), request.timeout()).await?;
-    Ok(request.reply(&RevertReply::of(request, target, &part).await?))
+    let (part, places) =
+        request.session.preview_revert(query, request.long_reads(), request.timeout()).await?;
+    let reply = RevertReply::of(request, target, &part).await?;
+    Ok(request.reply(&RevertReply { places: (places > 0).then_some(places), ..reply }))
 }
 
 struct Revert<'a>(RevertQuery, &'a LongReadQueue);
@@ -103,7 +108,12 @@ impl RevertReply {
             Some(key) => Some(request.cursor_of(key, &[part.since, target]).await?),
             None => None,
         };
-        Ok(Self { since: part.since, next, changes: part.differences.iter().map(RevertRow::of).collect() })
+        Ok(Self {
+            since: part.since,
+            next,
+            changes: part.differences.iter().map(RevertRow::of).collect(),
+            places: None,
+        })
     }
 }
 

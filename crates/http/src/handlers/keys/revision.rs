@@ -38,13 +38,10 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         At::Revision(revision) => readable(&timeline, revision).map(|()| (revision, revision))?,
         // No clock is needed for that, so none can be wrong.
         At::Ago(ago) if ago.is_zero() => (timeline.newest, timeline.newest),
-        At::Ago(ago) => {
-            check_clock(&timeline, session.time_of(timeline.newest))?;
-            at_time(
-                &timeline,
-                timeline.now_ms.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
-            )?
-        }
+        At::Ago(ago) => at_time(
+            &timeline,
+            timeline.now_ms.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
+        )?,
         At::Time(time) => at_time(&timeline, time.timestamp_millis().try_into().unwrap_or(0))?,
     };
     Ok(request.reply(&RevisionReply {
@@ -52,15 +49,6 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         time: session.time_of(revision).map(time),
         earliest_revision,
     }))
-}
-
-/// A relative time counts from this node's clock, so that must agree with the clock of the last write.
-fn check_clock(timeline: &Timeline<'_>, written_ms: Option<u64>) -> Result<(), ApiError> {
-    let Some(written_ms) = written_ms.filter(|ms| timeline.is_future(*ms)) else { return Ok(()) };
-    let (written, now) = (time(written_ms), time(timeline.now_ms));
-    Err(ApiError::invalid("the time is ambiguous, because a clock is or was wrong").with_hint(format!(
-        "the last write has the time {written}, but it is {now} on this node; use a revision, as `bellwether history KEY` lists them"
-    )))
 }
 
 fn readable(timeline: &Timeline<'_>, asked: Revision) -> Result<(), ApiError> {
@@ -91,6 +79,9 @@ fn at_time(timeline: &Timeline<'_>, time_ms: u64) -> Result<(Revision, Revision)
 fn too_old(timeline: &Timeline<'_>, asked: &str) -> ApiError {
     let oldest = timeline.oldest;
     let available = match timeline.oldest_time() {
+        Some((revision, time_ms)) if timeline.is_future(time_ms) => {
+            format!("the oldest revision with a time is {revision}, but its clock was ahead")
+        }
         // Rounded up, because the time must be accepted when it is pasted.
         Some((revision, time_ms)) => {
             let first = time(time_ms.next_multiple_of(1000));
