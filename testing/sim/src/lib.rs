@@ -32,6 +32,7 @@ pub mod http;
 pub mod judge;
 pub mod lab;
 pub mod liveness;
+mod machine;
 mod operator;
 mod panics;
 pub mod plan;
