@@ -2,8 +2,8 @@
 //!
 //! Each moment has two times: the leader's wall clock, and the lease clock, which never jumps. The lease clock loses
 //! time while there is no leader, but never gains any. So their *offset*, the wall clock minus the lease clock, can only
-//! grow. Where it falls, either the earlier clock was ahead or the later one behind, by as much as it falls. The node's
-//! own clock is the last witness.
+//! grow. A fall of the offset means that the earlier clock was that far ahead, or the later one that far behind. The
+//! node's own clock is the last witness.
 //!
 //! So each moment has a span of possible times. For example, three writes are a minute apart, and have the times 10:00,
 //! 9:01 and 10:02. The second was made at 9:01 or at 10:01. At 10:00:30, it may or may not have been made.
@@ -69,7 +69,7 @@ fn spans(moments: &[Moment], present: Present) -> Vec<Span> {
     // The two clocks are not read at the same instant, and times are exact only to a second anyway.
     let beyond_noise = |ms: i128| if ms >= Times::precision_ms(0).into() { ms } else { 0 };
 
-    // A moment may be behind the highest offset before it. One that is above the present offset was ahead itself: it
+    // A moment may be behind the highest offset before it. A moment above the present offset was ahead itself: it
     // says nothing about later moments, and may have been as early as the offset before it allows.
     let mut highest: Option<i128> = None;
     let mut spans = Vec::with_capacity(moments.len());
@@ -98,6 +98,7 @@ fn spans(moments: &[Moment], present: Present) -> Vec<Span> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::NoRevision::{Ambiguous, TooOld};
     use super::*;
@@ -147,6 +148,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         /// The first clock and the present one are right. Nothing can reveal a history that is wrong throughout.
         #[test]
         fn the_right_revision_is_among_those_that_are_named(

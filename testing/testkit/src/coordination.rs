@@ -37,7 +37,7 @@ pub const ROLES: [Role; 10] = {
     [Leaseholder, lock, lock, lock, election, election, Observer, Counter, Banker, Banker]
 };
 
-/// What a history must have for all promises to be put to the test.
+/// The kinds of events that a history needs to put all promises to the test.
 pub const KINDS: [&str; 6] =
     ["lease ended", "write under a lock", "value proclaimed", "leader seen", "count", "transfer"];
 
@@ -78,7 +78,7 @@ impl Coordination {
         check_coordination(&self.history.lock())
     }
 
-    /// Those of [`KINDS`] that the history has.
+    /// The [`KINDS`] of events that the history has.
     pub fn kinds(&self) -> BTreeSet<&'static str> {
         let kind = |answer: &Answer| match answer.fact {
             Fact::Ended { .. } => Some(0),

@@ -200,6 +200,7 @@ pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -209,6 +210,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn the_excerpts_of_a_change_differ(
             same in "[a\\n\\x1bé\\\\]{0,200}",
@@ -303,6 +306,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn any_json_survives(value in json()) {
             let sent = serde_json::to_string_pretty(&value).expect("serialisable");
