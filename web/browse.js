@@ -10,6 +10,8 @@ import { mayReadAll, readablePrefix } from "./rights.js";
 const PAGE = 100;
 /** How many requests one page of folders may take. */
 const MAX_STEPS = 12;
+/** A folder with a longer name is not skipped. A request's head has 64 KiB, and a character can take nine in a URL. */
+const MAX_START = 4096;
 
 /** The first key after a folder. The name of the folder ends with a slash. */
 function behindFolder(folder) {
@@ -59,12 +61,12 @@ function readFolders({ keys, count, more, ...place }, prefix, rows) {
       continue;
     }
     const folder = key.slice(0, slash + 1);
-    const row = { folder, count: 0 };
-    rows.push(row);
+    if (rows.at(-1)?.folder !== folder) rows.push({ folder, count: 0 });
+    const row = rows.at(-1);
     const begin = index;
     while (keys[index + 1]?.key.startsWith(folder)) index++;
-    row.count = index + 1 - begin;
-    if (index === keys.length - 1 && more) {
+    row.count += index + 1 - begin;
+    if (index === keys.length - 1 && more && folder.length <= MAX_START) {
       return { next: { start: behindFolder(folder) }, skipped: { row, left: count - begin } };
     }
   }

@@ -1,5 +1,6 @@
 """The second screen: keys are read, written, compared and brought back."""
 
+import base64
 import datetime
 import re
 
@@ -152,3 +153,15 @@ def test_the_list_shows_the_beginning_of_each_value(page, cluster):
     page.goto(f"{cluster.url}/#keys")
     page.get_by_label("Prefix").fill("listed/")
     expect(page.locator(".keys small")).to_have_text([f'"{"x" * 59}…', "12345678901234567890", "1 key"])
+
+
+def test_a_folder_whose_name_fits_into_no_url_is_listed(page, cluster):
+    folder = f"wide/{'é' * 12_000}/"
+    for number in range(120):
+        # Only etcd's API writes such long keys.
+        key = base64.b64encode(f"{folder}{number}".encode()).decode()
+        assert cluster.ask("POST", "/v3/kv/put", {"key": key, "value": "MQ=="})[0] == 200
+    page.goto(f"{cluster.url}/#keys")
+    page.get_by_label("Prefix").fill("wide/")
+    expect(page.locator(".keys small")).to_have_text(["120 keys"])
+    cluster.run("del", "--prefix", "wide/")

@@ -78,6 +78,22 @@ async fn a_watch_notices_that_its_cluster_was_put_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_cannot_check_a_cursor_sends_the_client_away() {
+    let nodes = Cluster::started(3, &[]).await;
+    for node in 0..3 {
+        nodes.kill9(node);
+    }
+    nodes.start(0).await;
+
+    // If the stream stayed open until a leader is elected, nothing would check the cursor again.
+    let watch = || Request::get("/v1/watch").header("last-event-id", "99");
+    let (alone, ()) = tokio::join!(nodes.ask(0, watch()), nodes.start(1));
+    assert!(alone.text().contains("urn:bellwether:"), "the stream ends with an error: {}", alone.text());
+    nodes.wait_leader().await;
+    nodes.ask(0, watch()).await.expect_json(410, json!({"code": "compacted"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tag_with_its_cluster_or_its_date_fits_no_other_cluster() {
     let node = Cluster::started(1, &[]).await;
     node.put(0, "/key/a", "1").await.expect(200);

@@ -42,12 +42,17 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let permit = request.shared.long_calls.enter()?;
     let (session, range) = (request.session, range::of(&request.query)?);
     let cursor = cursor(request.query.number(SINCE), request.headers)?;
-    if let Some(seen) = cursor.filter(|_| request.headers.contains_key(sse::LAST_EVENT_ID)) {
-        check_seen(request, seen).await?;
-    }
+    let is_cursor_valid = match cursor.filter(|_| request.headers.contains_key(sse::LAST_EVENT_ID)) {
+        Some(seen) => has_reached(request, seen).await?,
+        None => true,
+    };
 
     let (initial, long_reads) = (request.query.flag(INITIAL), request.shared.long_reads.clone());
     let mut watching = Watching::begin(session, range, cursor, initial, long_reads).await?;
+    if !is_cursor_valid {
+        // The error is an event, because a browser does not come back after another status than 200.
+        return Ok(sse::reply(session, permit, stream::iter([sse::last(&watching.cut_off())])));
+    }
     if watching.present.is_none() && media::accepts(request.headers, "text/event-stream") {
         // Without a cursor, a browser that loses the connection before the first event would miss changes.
         watching.ready.splice(..0, sse::cursor(watching.began_after));
@@ -56,19 +61,20 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 }
 
 /// Refuses a client that has seen a revision which this cluster has never had. Its stream would be silent until the
-/// cluster gets there. A browser cannot name the cluster from which it has its id.
-async fn check_seen(request: &Request<'_>, seen: Revision) -> Result<(), ApiError> {
+/// cluster gets there. A browser cannot name the cluster from which it has its id. Returns false if this node cannot
+/// find out, for lack of a leader.
+async fn has_reached(request: &Request<'_>, seen: Revision) -> Result<bool, ApiError> {
     let session = request.session;
     if seen <= session.revision() {
-        return Ok(());
+        return Ok(true);
     }
 
-    // This node may only be behind. If it cannot find out, its stream soon ends for lack of a leader.
+    // This node may only be behind.
     let options = ReadOptions { awaits_leader: false, ..ReadOptions::newest(false, request.timeout()) };
     let is_newest = session.readable(options).await.is_ok();
     let newest = session.revision();
-    if !is_newest || seen <= newest {
-        return Ok(());
+    if seen <= newest || !is_newest {
+        return Ok(seen <= newest);
     }
     let hint = format!(
         "revision {seen} is from another cluster, because this one is at {newest}; read the keys again"
