@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::health::Health;
 use crate::lease_clock::LeaseClock;
-use crate::requests::{Finished, Kind, Outcome, Request, Requests, Subject};
+use crate::requests::{Outcome, Requests, Subject};
 use crate::writes::Writes;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
@@ -133,10 +133,7 @@ impl Leases {
             }
             Err(error) => Outcome::Failed(error),
         };
-        let mut request = Request { began, ..Request::begin("lease-expire", Kind::Write, None) };
-        self.requests.describe(&mut request, || Subject::Command(Op::LeaseExpire(expire)));
-        let ended = Instant::now();
-        self.requests.note(&Finished { address: None, user: None, request: &request, outcome, ended });
+        self.requests.note_own("lease-expire", Subject::Command(Op::LeaseExpire(expire)), began, outcome);
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::changes::Members;
-use crate::requests::{Finished, Kind, Outcome, Request, Subject};
+use crate::requests::{Outcome, Subject};
 use bellwether_base::error::Error;
 use bellwether_base::types::MemberId;
 use bellwether_raft::ProposeError;
@@ -59,10 +59,7 @@ impl Members {
             }
         };
         for (operation, subject) in effects {
-            let mut request = Request { began, ..Request::begin(operation, Kind::Write, None) };
-            self.requests.describe(&mut request, || subject);
-            let ended = Instant::now();
-            self.requests.note(&Finished { address: None, user: None, request: &request, outcome, ended });
+            self.requests.note_own(operation, subject, began, outcome);
         }
         done
     }

@@ -224,6 +224,14 @@ impl Requests {
         }
     }
 
+    /// Notes a write that the cluster has made by itself, without a client.
+    pub fn note_own(&self, operation: &'static str, subject: Subject, began: Instant, outcome: Outcome<'_>) {
+        let mut request = Request { began, ..Request::begin(operation, Kind::Write, None) };
+        self.describe(&mut request, || subject);
+        let ended = Instant::now();
+        self.note(&Finished { address: None, user: None, request: &request, outcome, ended });
+    }
+
     pub fn busiest(&self) -> Busiest {
         self.summary.read(Instant::now())
     }
