@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use crate::health::{Health, not_leader};
 use crate::writes::Writes;
 use bellwether_base::error::{Error, Result};
-use bellwether_base::types::{ElectionPolicy, MemberId, MemberName};
+use bellwether_base::types::{MemberId, MemberName};
 use bellwether_raft::Consensus;
-use bellwether_raft::election::{successor, transfer_view};
+use bellwether_raft::election::Leadership;
 use bellwether_raft::view::MemberView;
 
 /// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
@@ -27,7 +27,6 @@ const GIVE_WAY: Duration = Duration::from_millis(500);
 pub struct LeaderTransfer {
     pub consensus: Consensus,
     pub writes: Arc<Writes>,
-    pub election: ElectionPolicy,
 }
 
 impl LeaderTransfer {
@@ -50,9 +49,8 @@ impl LeaderTransfer {
         soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.queue.unanswered() == 0).await;
         let deadline = Instant::now() + timing.allow(HAND_OVER, 6);
         while self.leads() && Instant::now() < deadline {
-            let view = transfer_view(&self.consensus);
-            let Some(to) = successor(self.election, &view) else {
-                if view.voters.len() <= 1 {
+            let Some(to) = self.consensus.successor() else {
+                if self.consensus.view().voters().count() <= 1 {
                     return;
                 }
                 // Followers that are alive catch up within a round trip.
@@ -92,7 +90,7 @@ impl LeaderTransfer {
         if asked == Some(me) {
             return Ok(me);
         }
-        if let Some(why) = bellwether_raft::election::policy(self.election).forbids_transfer() {
+        if let Some(why) = self.consensus.forbids_transfer() {
             return Err(Error::Invalid(why.to_owned()));
         }
         let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());
@@ -112,8 +110,7 @@ impl LeaderTransfer {
         let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
-        let has_everything =
-            || transfer_view(&self.consensus).voters.iter().any(|voter| voter.id == to && voter.caught_up);
+        let has_everything = || self.consensus.is_caught_up(to);
         let missing = || not_now("that voter");
         if !soon(asked + prompt, answers).await {
             return Err(missing());
@@ -128,7 +125,7 @@ impl LeaderTransfer {
     }
 
     fn leads(&self) -> bool {
-        self.consensus.reported_role().0.leader == Some(self.consensus.me())
+        self.consensus.leadership() == Leadership::Confirmed
     }
 
     async fn transfer(&self, to: MemberId, why: &str) {

@@ -51,6 +51,7 @@ use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::jumping_clock::JumpingClock;
 use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_raft::election::Condition;
 use bellwether_raft::network::faults::Faults;
 use bellwether_raft::network::pool::PeerRefusal;
 use bellwether_raft::{Consensus, Options, election};
@@ -280,7 +281,7 @@ impl Node {
         self.shared.health.drain();
         self.shared.watching.end(Ended::Stopping);
         let Some(running) = self.shared.running.get() else { return };
-        running.consensus.announce_draining();
+        running.consensus.set_condition(Condition::Stopping, true);
         running.leader_transfer.give_up("before the stop").await;
     }
 
@@ -360,9 +361,8 @@ impl Node {
         let (reads, confirmer) =
             ClusterReads::new(consensus.clone(), lease.clone(), self.shared.had_clean_shutdown);
         self.shared.reads.join(reads.clone());
-        let (election, leader) = (config.election, consensus.clone());
         let leader_transfer =
-            Arc::new(LeaderTransfer { consensus: leader, writes: writes.clone(), election });
+            Arc::new(LeaderTransfer { consensus: consensus.clone(), writes: writes.clone() });
         let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
         let comparer = self.compare_states(&registration, clocks, tasks);
         tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
@@ -382,7 +382,7 @@ impl Node {
 
         // These are the tasks that send to members without being asked.
         tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
-        tasks.spawn(registration.after_check(election::drive(consensus.clone(), election, metrics.clone())));
+        tasks.spawn(registration.after_check(election::drive(consensus.clone(), metrics.clone())));
 
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
@@ -465,7 +465,7 @@ impl Node {
         let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
         if let Some(alarm) = health.alarm() {
             tracing::error!("ALARM, from before the start: {alarm}");
-            consensus.set_state_differs(true);
+            consensus.set_condition(Condition::StateDiffers, true);
         }
         let (local, health, metrics) = (local.clone(), health.clone(), metrics.clone());
         let (workers, checks) = (world.workers.clone(), Checks::new(config.hash_check_interval));

@@ -59,7 +59,7 @@ impl Consensus {
 
     /// Returns when this node knows a leader.
     pub async fn leader_known(&self) {
-        while self.reported_role().0.leader.is_none() {
+        while self.leader().is_none() {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
         }
     }

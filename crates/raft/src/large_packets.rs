@@ -13,6 +13,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Consensus;
+use super::election::Condition;
 use super::network::pool::{Lane, Peer};
 
 /// The time between two looks at the commit index.
@@ -33,7 +34,6 @@ enum Arrives {
 impl Consensus {
     /// Runs until the node stops.
     pub async fn watch_large_packets(self) {
-        let restrictions = self.pool().restrictions();
         let (mut committed, mut progress_at) = (None, Instant::now());
         let mut ticks = self.ticks(LOOK);
         loop {
@@ -42,7 +42,7 @@ impl Consensus {
             if !view.engine_leads || view.committed == view.last_log || view.committed != committed {
                 (committed, progress_at) = (view.committed, Instant::now());
             }
-            let was_lost = restrictions.loses_large_packets();
+            let was_lost = self.has_condition(Condition::LosesLargePackets);
             if !was_lost && progress_at.elapsed() < self.timing().answer() {
                 continue;
             }
@@ -54,7 +54,7 @@ impl Consensus {
             let is_proven = arrives.contains(&Arrives::OnlySmall) && self.view().committed == committed;
             let is_lost = lacks_majority && (was_lost || is_proven);
 
-            restrictions.set_loses_large_packets(is_lost);
+            self.set_condition(Condition::LosesLargePackets, is_lost);
             match (was_lost, is_lost) {
                 (false, true) => tracing::error!("{LARGE_PACKETS_LOST}"),
                 (true, false) => tracing::info!("large packets of this node are no longer lost"),

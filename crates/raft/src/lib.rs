@@ -12,23 +12,19 @@
 //!
 //! - `state_machine` proposes and applies entries, `log_store` stores them, and `purge` deletes old ones;
 //! - [`network`] carries the messages, and [`timing`] derives all deadlines from the measured round trips;
-//! - [`election`] decides which node asks for votes, and when; `detector` notices that a leader's process has ended;
+//! - [`election`] decides which node asks for votes, and when, and which role this node reports;
 //! - `read_index` confirms the leadership for linearizable reads;
-//! - [`view`] and [`reported_role`] describe the cluster in our own types.
+//! - [`view`] describes the cluster in our own types.
 //!
 //! `bellwether_node` batches the writes and decides who may join.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
-mod check_quorum;
 mod committed;
 mod conformance;
-mod detector;
 pub mod election;
 pub mod events;
-mod fitness;
 mod following;
 mod large_packets;
-mod leader_contact;
 mod log_ends;
 mod log_store;
 mod members;
@@ -37,12 +33,10 @@ mod options;
 mod planted;
 mod purge;
 mod read_index;
-pub mod reported_role;
 mod runtime;
 mod state_machine;
 mod testing;
 mod ticks;
-mod tie_break;
 pub mod timing;
 pub mod types;
 pub mod view;
@@ -50,12 +44,11 @@ pub mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -70,26 +63,23 @@ use bellwether_store::Store;
 use bellwether_wal::{Entry, EntryKind, Log};
 
 pub use self::committed::MissingEntries;
-use self::detector::Detector;
+use self::election::{Condition, Detector, Leadership, SharedElection};
 use self::events::{EventKind, Events};
 pub use self::large_packets::LARGE_PACKETS_LOST;
-use self::leader_contact::LeaderContact;
 use self::log_ends::LogEnds;
 use self::log_store::LogStore;
 use self::network::addresses::Addresses;
 use self::network::client::NetworkFactory;
-use self::network::disk_progress::DiskProgress;
+use self::network::disk_progress::{BROKEN_AFTER, DiskProgress};
 use self::network::faults::Faults;
 use self::network::pool::{Peer, PeerPool, PeerRefusal};
 use self::network::progress::{ProgressSlot, SnapshotProgress};
 use self::network::server::RaftServer;
 pub use self::options::Options;
 pub use self::read_index::ConfirmError;
-use self::reported_role::{Facts, ReportedRole};
 use self::state_machine::StateMachine;
-use self::tie_break::TieBreak;
 use self::timing::Timing;
-use self::types::{Aim, Member, Raft, RaftMembership, RaftMetrics, encode_membership, from_raft_vote};
+use self::types::{Aim, Member, Raft, RaftMembership, RaftMetrics, encode_membership};
 use self::view::{MemberView, Summary, View};
 
 /// The target of the engine's log messages.
@@ -122,17 +112,14 @@ struct Inner {
     raft: Raft,
     machine: StateMachine,
     pool: PeerPool,
-    leader_contact: LeaderContact,
-    detector: Arc<Detector>,
+    election: SharedElection,
+    detector: Detector,
     log: Log,
     store: Store,
     workers: Workers,
     events: Arc<Events>,
     options: Options,
     started: Instant,
-    /// True if this node is about to stop. Its answers then say so.
-    draining: AtomicBool,
-    tie_break: TieBreak,
     log_ends: Mutex<LogEnds>,
     /// The snapshot that this node receives.
     receiving: ProgressSlot,
@@ -185,44 +172,37 @@ impl Consensus {
         log_store::follow_table(&log, store.applied().last, options.me).await?;
         let config = options.engine_config().map_err(io::Error::other)?;
         let events = Arc::new(Events::new(world.clock.clone()));
-        // The pool adds each receiver.
-        let header = options.header_to(MemberId(0));
+        let election = SharedElection::new(&options);
         let (pool, news) = PeerPool::new(
             world.net.clone(),
-            header,
-            options.timing,
+            &options,
             faults,
             addresses,
             metrics,
             events.clone(),
+            election.clone(),
         );
         let machine =
             StateMachine::new(store.clone(), log.clone(), world.workers.clone(), options.newest_format);
-        let tie_break = TieBreak::default();
-        let network =
-            NetworkFactory::new(pool.clone(), log.clone(), world.workers.clone(), tie_break.clone());
+        let network = NetworkFactory::new(pool.clone(), log.clone(), world.workers.clone());
         let log_store = LogStore::new(log.clone());
         let vote_ms = log_store.vote_ms();
         let raft = Raft::new(options.me.0, Arc::new(config), network, log_store, machine.clone())
             .await
             .map_err(io::Error::other)?;
         tokio::spawn(resume(raft.clone(), news.returned));
-        let leader_contact = LeaderContact::default();
-        let detector = Detector::new(raft.clone(), leader_contact.clone(), pool.clone(), options.clone());
         let inner = Inner {
             raft,
             machine,
             pool,
-            leader_contact,
-            detector,
+            election,
+            detector: Detector::default(),
             log,
             store,
             workers: world.workers.clone(),
             events,
             options,
             started: Instant::now(),
-            draining: AtomicBool::new(false),
-            tie_break,
             log_ends: Mutex::default(),
             receiving: ProgressSlot::default(),
             vote_ms,
@@ -247,7 +227,7 @@ impl Consensus {
 
     /// The receiver of messages to the engine, for the peer service.
     pub fn server(&self) -> RaftServer {
-        RaftServer { inner: self.inner.clone() }
+        RaftServer { consensus: self.clone() }
     }
 
     /// The snapshot that this node receives, even if its log does not name it as a member yet.
@@ -259,35 +239,37 @@ impl Consensus {
         &self.inner.pool
     }
 
-    /// Tells the peers from now on that this node is about to stop.
-    pub fn announce_draining(&self) {
-        self.inner.draining.store(true, Ordering::Relaxed);
-    }
-
-    pub fn is_draining(&self) -> bool {
-        self.inner.draining.load(Ordering::Relaxed)
+    /// Whether this node's disk has finished no write for so long that its leader does not count on it.
+    pub fn is_disk_broken(&self) -> bool {
+        self.inner.log.stalled_for() >= BROKEN_AFTER
     }
 
     // ---- state
 
-    /// The role and the leader, without the cost of a whole view. The second value is true for a new leader
-    /// that no quorum has acknowledged yet. Writes may wait for it.
-    pub fn reported_role(&self) -> (ReportedRole, bool) {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let facts = self.facts(&metrics);
-        let fresh = facts.engine_leads && facts.quorum_acked_ago.is_none();
-        (ReportedRole::of(&facts), fresh)
+    /// Who leads, without the cost of a whole view.
+    pub fn leadership(&self) -> Leadership {
+        self.inner.election.standing().leadership(Instant::now(), &self.engine())
+    }
+
+    /// The leader that this node names, which may be itself.
+    pub fn leader(&self) -> Option<MemberId> {
+        self.leadership().leader(self.me())
+    }
+
+    pub fn role(&self) -> Role {
+        self.inner.election.standing().role(Instant::now(), &self.engine())
     }
 
     /// The role, the term and the leader's name, without the cost of a whole view.
     pub fn summary(&self) -> Summary {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let ReportedRole { role, leader } = ReportedRole::of(&self.facts(&metrics));
+        let (standing, engine, now) =
+            (self.inner.election.standing(), self.engine_of(&metrics), Instant::now());
+        let leader = standing.leadership(now, &engine).leader(self.me());
         let membership = metrics.membership_config.membership();
         let leader = leader.and_then(|id| membership.get_node(&id.0)).map(|member| member.name.clone());
-        Summary { role, term: metrics.current_term, leader }
+        Summary { role: standing.role(now, &engine), term: engine.term, leader }
     }
 
     /// Whether only an operator can make this learner a voter. Each request over etcd's API asks for it.
@@ -305,40 +287,11 @@ impl Consensus {
         self.inner.raft.metrics().borrow_watched().current_term
     }
 
-    fn facts(&self, metrics: &RaftMetrics) -> Facts {
-        let me = self.inner.options.me;
-        // Reading the clock costs as much as the rest of this function.
-        let now = Instant::now();
-        let since = |at: Instant| now.saturating_duration_since(at);
-        // Every request needs this, so it does not make the sets of `voter_ids`.
-        let configs = metrics.membership_config.membership().get_joint_config();
-        let voter = configs.iter().any(|voters| voters.contains(&me.0));
-        let alone = voter && configs.iter().flatten().all(|id| *id == me.0);
-        let (last_contact, timing) = (self.inner.leader_contact.last(), self.timing());
-        let heard =
-            last_contact.filter(|contact| contact.term == metrics.current_term && contact.leader != me);
-        Facts {
-            me,
-            engine_leads: metrics.state == ServerState::Leader,
-            voter,
-            alone,
-            quorum_acked_ago: metrics.last_quorum_acked.map(|at| at.elapsed()),
-            heard: heard.filter(|contact| !contact.gone).map(|contact| (contact.leader, since(contact.at))),
-            gone_leader: last_contact
-                .filter(|contact| contact.gone && contact.leader != me)
-                .map(|contact| contact.leader),
-            silent_for: since(last_contact.map_or(self.inner.started, |contact| contact.at)),
-            disk_stalled: self.inner.pool.restrictions().is_disk_stalled(),
-            lease: timing.lease(),
-            quorum_timeout: timing.quorum_timeout(),
-        }
-    }
-
     pub fn view(&self) -> View {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched().clone();
-        let facts = self.facts(&metrics);
-        let reported = ReportedRole::of(&facts);
+        let (standing, engine, now) =
+            (self.inner.election.standing(), self.engine_of(&metrics), Instant::now());
         let membership = metrics.membership_config.membership();
         let mut members: Vec<MemberView> = membership
             .nodes()
@@ -346,16 +299,16 @@ impl Consensus {
             .collect();
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
         View {
-            role: reported.role,
-            leader: reported.leader,
-            term: metrics.current_term,
-            vote: from_raft_vote(&metrics.vote),
-            engine_leads: facts.engine_leads,
-            quorum_acked_ago: facts.quorum_acked_ago,
-            alone: facts.alone,
-            silent_for: facts.silent_for,
-            gone_leader: facts.gone_leader,
-            disk_stalled: facts.disk_stalled,
+            role: standing.role(now, &engine),
+            leader: standing.leadership(now, &engine).leader(self.me()),
+            term: engine.term,
+            vote: engine.vote,
+            engine_leads: engine.leads,
+            quorum_acked_ago: engine.quorum_acked_ago,
+            alone: engine.is_alone,
+            silent_for: now - standing.heard_at(),
+            gone_leader: standing.gone_leader(),
+            disk_stalled: standing.conditions.holds(Condition::DiskStalled),
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: self.inner.store.applied().last.map(|id| id.index),
@@ -428,34 +381,10 @@ impl Consensus {
 
     // ---- leadership
 
-    /// Returns when the process of the leader that this node follows has ended.
-    async fn leader_ended(&self) {
-        self.inner.detector.leader_ended().await;
-    }
-
     /// Asks for votes, with a pre-vote first. The other nodes refuse while a leader is alive.
     pub async fn campaign(&self) {
         // An error means that the engine has stopped, which is handled elsewhere.
         let _ = self.inner.raft.trigger().elect(true).await;
-    }
-
-    /// The time that this node's disk took for its last vote.
-    fn vote_time(&self) -> Duration {
-        Duration::from_millis(self.inner.vote_ms.load(Ordering::Relaxed))
-    }
-
-    /// Notes that this node leads. If it loses the leadership, it then remembers itself as the last leader,
-    /// and not the leader before it.
-    fn note_leading(&self, last_log: Option<LogIndex>) {
-        self.inner.leader_contact.note(&self.inner.raft.metrics().borrow_watched().vote);
-        self.inner.log_ends.lock().note(last_log);
-    }
-
-    /// Silences this leader, or lets it send again. `unanswered` is the time since a quorum last answered.
-    fn silence_without_quorum(&self, unanswered: Duration) {
-        let restrictions = self.inner.pool.restrictions();
-        let may_send = self.timing().check_quorum().may_send(unanswered);
-        restrictions.set_silent(!may_send || restrictions.loses_large_packets());
     }
 
     /// Asks `to` to take over.
@@ -522,9 +451,5 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let member = metrics.membership_config.membership().get_node(&id.0)?;
         Some(self.inner.pool.peer(id, member))
-    }
-
-    pub fn role(&self) -> Role {
-        self.reported_role().0.role
     }
 }

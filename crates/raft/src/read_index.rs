@@ -43,7 +43,7 @@ struct Leadership {
 impl Consensus {
     /// Asks a quorum whether this node still leads. Returns the read index for reads before this call.
     pub async fn confirm_leadership(&self) -> Result<LogId, ConfirmError> {
-        let Leadership { vote, membership, committed } = self.leadership().await?;
+        let Leadership { vote, membership, committed } = self.leading_vote().await?;
         let read_index = self.read_index(vote.leader_id.term, committed).await?;
         debug_assert_eq!(
             read_index.term, vote.leader_id.term,
@@ -70,7 +70,7 @@ impl Consensus {
         asker: MemberId,
         its_vote: &RaftVote,
     ) -> Result<Option<LogId>, ConfirmError> {
-        let Leadership { vote, membership, committed } = self.leadership().await?;
+        let Leadership { vote, membership, committed } = self.leading_vote().await?;
         if !asker_is_enough(&membership, &vote, asker, its_vote) && !is_planted(Bug::AskerIsEnough) {
             return Ok(None);
         }
@@ -78,7 +78,7 @@ impl Consensus {
     }
 
     /// This node's leadership at one moment after this call.
-    async fn leadership(&self) -> Result<Leadership, ConfirmError> {
+    async fn leading_vote(&self) -> Result<Leadership, ConfirmError> {
         let look = self.inner.raft.with_raft_state(|state| {
             let leads = state.server_state == ServerState::Leader;
             leads.then(|| Leadership {

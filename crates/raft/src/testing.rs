@@ -31,13 +31,9 @@ pub fn storage(disk: &Arc<dyn Disk>, workers: &Workers) -> (Log, Store) {
     (log, store)
 }
 
-/// Starts the engine of [`ME`] in a cluster with these founders, who all have the same URL.
-pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: Workers) -> Consensus {
-    let disk: Arc<dyn Disk> = Arc::new(FakeDisk::default());
-    let (log, store) = storage(&disk, &workers);
-    let member = |id: &u64| (MemberId(*id), Member { url: url.to_owned(), ..Member::default() });
-    seed(&log, &founders.iter().map(member).collect()).await.expect("a log");
-    let options = Options {
+/// The settings of [`ME`].
+pub fn options() -> Options {
+    Options {
         url: String::new(),
         client_urls: Vec::new(),
         cluster: ClusterId(1),
@@ -53,11 +49,20 @@ pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: W
             round_trip: Duration::ZERO,
         },
         policy: ElectionPolicy::Raft,
-        early_election,
+        early_election: true,
         snapshot_every: 1000,
         log_keep: 1000,
         newest_format: BATCH_FORMAT,
-    };
+    }
+}
+
+/// Starts the engine of [`ME`] in a cluster with these founders, who all have the same URL.
+pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: Workers) -> Consensus {
+    let disk: Arc<dyn Disk> = Arc::new(FakeDisk::default());
+    let (log, store) = storage(&disk, &workers);
+    let member = |id: &u64| (MemberId(*id), Member { url: url.to_owned(), ..Member::default() });
+    seed(&log, &founders.iter().map(member).collect()).await.expect("a log");
+    let options = Options { early_election, ..options() };
     let world = World {
         net: Arc::new(RealNet),
         disk,

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use bellwether_base::types::MemberId;
 
-use super::check_quorum::CheckQuorum;
+use super::election::CheckQuorum;
 
 /// The round trip of a member that has not been measured: about the longest between two data centres.
 const ASSUMED_ROUND_TRIP: Duration = Duration::from_millis(300);
@@ -136,6 +136,11 @@ impl Timing {
     /// so that two candidates seldom split the votes. The engine requires a wait above the heartbeat interval.
     pub(super) fn shortest_wait(&self) -> Duration {
         (self.election_timeout * 3 / 10).max(self.heartbeat + Duration::from_millis(1))
+    }
+
+    /// The random wait for a `spread` from 0 to 1.
+    pub(super) fn random_wait(&self, spread: f64) -> Duration {
+        self.shortest_wait() + self.election_timeout.saturating_sub(self.shortest_wait()).mul_f64(spread)
     }
 
     /// The time between the turns of two ranks: a pre-vote and a vote, each with a sync on a loaded machine.

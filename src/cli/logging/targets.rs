@@ -24,6 +24,7 @@ const MOVED: &[(&str, &str)] = &[
     ("bellwether_node::maintenance", "bellwether_core::node::upkeep"),
     ("bellwether_node::session::auth", "bellwether_core::node::session::door"),
     ("bellwether_raft", "bellwether_core::node::consensus"),
+    ("bellwether_raft::election::detector", "bellwether_core::node::consensus::detector"),
     ("bellwether_server::transport", "bellwether_server::server"),
     ("bellwether_store", "bellwether_core::node::storage::mvcc"),
     ("bellwether_wal", "bellwether_core::node::storage::log"),

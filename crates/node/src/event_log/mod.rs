@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use bellwether_base::types::{MemberId, Term};
 use bellwether_raft::Consensus;
+use bellwether_raft::election::Condition;
 use bellwether_raft::view::{MemberView, View};
 
 /// Changes come in bursts, so a scene must be unchanged for this long before it is logged.
@@ -150,7 +151,7 @@ impl Narrator {
         let timeout = if view.leader.is_some() { lease * LOST_LEASES } else { lease };
         let missing: Vec<MemberId> = match view.engine_leads {
             // During a stop the other members may be stopping, too.
-            true if self.consensus.is_draining() => {
+            true if self.consensus.has_condition(Condition::Stopping) => {
                 self.last.as_ref().map(|last| last.missing.clone()).unwrap_or_default()
             }
             true if is_awake => {

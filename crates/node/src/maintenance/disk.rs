@@ -9,9 +9,8 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::health::Health;
 use bellwether_base::env::Disk;
-use bellwether_base::types::ElectionPolicy;
 use bellwether_raft::Consensus;
-use bellwether_raft::election::{successor, transfer_view};
+use bellwether_raft::election::Condition;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
@@ -91,7 +90,8 @@ impl DiskSpace {
             last_low = if low { Some(Instant::now()) } else { last_low };
             // Only a low disk, not a full quota: the quota is full on all nodes, so another leader
             // would not help.
-            self.consensus.set_disk_low(last_low.is_some_and(|at| at.elapsed() < DISK_LOW_FOR));
+            let was_low = last_low.is_some_and(|at| at.elapsed() < DISK_LOW_FOR);
+            self.consensus.set_condition(Condition::DiskLow, was_low);
         }
     }
 
@@ -110,11 +110,11 @@ impl DiskSpace {
                 );
             }
             // Earlier, the write may simply take its time.
-            let others_done = stalled_for >= STALLED - OTHERS_DONE
-                && successor(ElectionPolicy::Raft, &transfer_view(&self.consensus)).is_some();
+            let others_done = stalled_for >= STALLED - OTHERS_DONE && self.consensus.successor().is_some();
             others_done_since = others_done.then(|| others_done_since.unwrap_or_else(Instant::now));
             let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= OTHERS_DONE);
-            self.consensus.set_disk_stalled(stalled, only);
+            self.consensus.set_condition(Condition::DiskStalled, stalled);
+            self.consensus.set_condition(Condition::OnlyDiskStalled, only);
         }
     }
 }

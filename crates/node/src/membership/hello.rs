@@ -222,9 +222,7 @@ impl LocalNode {
             membership_is_committed: consensus.is_some_and(|consensus| consensus.view().membership_committed),
             committed: consensus.and_then(Consensus::committed).map(log_id_message),
             repaired_term: identity.repaired_term,
-            leader: consensus
-                .and_then(|consensus| consensus.reported_role().0.leader)
-                .map_or(0, |leader| leader.0),
+            leader: consensus.and_then(|consensus| consensus.leader()).map_or(0, |leader| leader.0),
             refused_clusters: identity.refused.iter().map(|cluster| cluster.0).collect(),
             peers: self.config.peers.len() as u32,
             etcd: identity.etcd.clone(),

@@ -16,6 +16,7 @@ use bellwether_base::env::Timer;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::threads::{AnswerSender, Answers, answer_channel};
 use bellwether_base::types::{LogIndex, MemberId, Role};
+use bellwether_raft::election::Leadership;
 use bellwether_raft::network::client::ask_read_index;
 use bellwether_raft::types::RaftVote;
 use bellwether_raft::{ConfirmError, Consensus};
@@ -104,7 +105,7 @@ impl ClusterReads {
         asker: MemberId,
         its_vote: Option<RaftVote>,
     ) -> std::result::Result<ReadIndex, String> {
-        if self.consensus.reported_role().0.leader.is_some_and(|leader| leader != self.consensus.me()) {
+        if matches!(self.consensus.leadership(), Leadership::Other(_)) {
             return Err("this node does not lead".to_owned());
         }
         let outcome = match self.confirmed_by_asker(asker, its_vote).await {
@@ -174,15 +175,15 @@ async fn round(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
 /// Gets the read index from the leader, which may be this node.
 async fn ask_leader(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
     loop {
-        let (reported, fresh) = consensus.reported_role();
-        if let Some(leader) = reported.leader.filter(|leader| *leader != consensus.me()) {
+        let leadership = consensus.leadership();
+        if let Leadership::Other(leader) = leadership {
             let peer = consensus.peer(leader).ok_or(ReadFailure::NotLeader)?;
             let reply = ask_read_index(&peer, consensus.last_vote()).await.map_err(ReadFailure::NoQuorum)?;
             let read =
                 reply.read.map(|at| ReadIndex { index: at.index, lease_clock_ms: reply.lease_clock_ms });
             return read.ok_or(ReadFailure::NoQuorum(reply.refused));
         }
-        if reported.leader.is_none() && !fresh {
+        if leadership == Leadership::Unknown {
             return Err(ReadFailure::NoQuorum("no leader is known".to_owned()));
         }
 

@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use crate::health::no_leader;
 use crate::membership::changes::MemberStatus;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
-use bellwether_raft::election::Fitness;
+use bellwether_raft::election::Condition;
 use bellwether_raft::types::Aim;
 use bellwether_raft::view::{MemberView, Summary, View};
 use bellwether_raft::{Consensus, LARGE_PACKETS_LOST};
@@ -124,7 +124,7 @@ impl Session {
             election_timeout: consensus.map_or(node.config.election_timeout, |it| it.timing().lease()),
             members: running.zip(view).map(|(running, view)| running.members.list(view)).unwrap_or_default(),
             warning: consensus.and_then(|consensus| {
-                let loses_packets = consensus.fitness() == Fitness::LosesLargePackets;
+                let loses_packets = consensus.has_condition(Condition::LosesLargePackets);
                 consensus.timing().advice().or_else(|| loses_packets.then(|| LARGE_PACKETS_LOST.to_owned()))
             }),
             in_alarm: health.is_in_alarm(),

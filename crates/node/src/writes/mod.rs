@@ -31,6 +31,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::{Metrics, Pending};
 use bellwether_base::proto::log::{Caller, Command, caller, command};
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
+use bellwether_raft::election::Leadership;
 use bellwether_raft::types::PersistedSlot;
 use bellwether_raft::{Consensus, ProposeError};
 use bellwether_store::{Reply, Store};
@@ -129,15 +130,13 @@ impl Writes {
             return Err(Error::Stopping);
         }
 
-        let (reported, fresh) = consensus.reported_role();
-        if reported.role != Role::Leader && !fresh {
-            return match reported.leader {
-                // The leader makes the other checks. An older one could not give the reason.
-                Some(_) if request.options.forward => {
-                    versions.require_readable_by_all(&request.commands, store, consensus)
-                }
-                _ => Err(not_leader(consensus)),
-            };
+        match consensus.leadership() {
+            Leadership::Confirmed | Leadership::JustElected => {}
+            // The leader makes the other checks. An older one could not give the reason.
+            Leadership::Other(_) if request.options.forward => {
+                return versions.require_readable_by_all(&request.commands, store, consensus);
+            }
+            Leadership::Other(_) | Leadership::Unknown => return Err(not_leader(consensus)),
         }
         versions.require_readable_by_all(&request.commands, store, consensus)?;
         if self.health.has_no_space() && request.grows() {
@@ -160,9 +159,7 @@ impl Writes {
     /// behind. Returns false if the wait took too long.
     async fn wait_for_disk(&self) -> bool {
         let began = Instant::now();
-        while self.store.tail_bytes() > self.tail_bytes
-            && self.consensus.reported_role().0.role == Role::Leader
-        {
+        while self.store.tail_bytes() > self.tail_bytes && self.consensus.role() == Role::Leader {
             if began.elapsed() > MAX_DISK_WAIT {
                 return false;
             }
@@ -180,9 +177,8 @@ impl Writes {
             return refuse(batch, Error::Overloaded { why, retry_after: RETRY_AFTER });
         }
 
-        let (reported, fresh) = self.consensus.reported_role();
-        match reported.leader {
-            Some(leader) if leader != self.consensus.me() => {
+        match self.consensus.leadership() {
+            Leadership::Other(leader) => {
                 let (batch, refused): (_, Vec<_>) =
                     batch.into_iter().partition(|queued| queued.request.options.forward);
                 if !refused.is_empty() {
@@ -190,8 +186,8 @@ impl Writes {
                 }
                 join_all(by_kind(batch).map(|part| self.forward(leader, part))).await;
             }
-            _ if reported.role == Role::Leader || fresh => self.propose(batch).await,
-            _ => refuse(batch, not_leader(&self.consensus)),
+            Leadership::Confirmed | Leadership::JustElected => self.propose(batch).await,
+            Leadership::Unknown => refuse(batch, not_leader(&self.consensus)),
         }
     }
 

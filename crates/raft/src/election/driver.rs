@@ -1,274 +1,219 @@
-//! The driver of a node looks at the cluster, asks the policy, and acts.
+//! Connects the [`Election`] to the clock, the random numbers, the engine and the transport. It collects the facts for
+//! each event and carries out the result, but decides nothing.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::{Instant as _, ServerState};
+use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::time::Instant;
 
 use bellwether_base::env::random;
 use bellwether_base::metrics::Metrics;
-use bellwether_base::types::{ElectionPolicy, MemberId, Term};
-use bellwether_wal::Vote;
+use bellwether_base::types::{MemberId, Term};
 
-use super::super::Consensus;
-use super::super::timing::Timing;
-use super::super::view::View;
-use super::election_time::election_time;
-use super::{Decision, ElectionView, Fitness, Voter, decide, policy, ranked};
+use super::cluster::{Cluster, Engine, Voter};
+use super::standing::Standing;
+use super::{Action, Answer, Condition, Election, Policy, PreVote};
+use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote};
+use crate::view::MemberView;
+use crate::{Consensus, Options};
 
-/// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
-/// until a node leads.
-const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
-const MAX_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
-/// The largest random part that is added to an election's time, as a fraction of it.
-const MAX_SPREAD: f64 = 0.5;
 /// A voter that has answered within this number of heartbeats is alive.
 const ALIVE_HEARTBEATS: u32 = 3;
 
-/// Builds the policy's view from the engine's, without the times that only the driver knows.
-fn election_view(view: &View, me: MemberId, timing: Timing) -> ElectionView {
-    let leads = view.leader == Some(me);
-    let alive_for = timing.allow(timing.heartbeat * ALIVE_HEARTBEATS, 1);
-    let voters = view.voters().map(|member| Voter {
-        id: member.id,
-        name: member.name.clone(),
-        draining: member.draining,
-        unreachable: member.unreachable,
-        caught_up: leads
-            && member.matched >= member.due
-            && member.answered_ago.is_some_and(|ago| ago <= alive_for),
-    });
-    ElectionView {
-        me,
-        voters: voters.collect(),
-        fitness: Fitness::Able,
-        leads,
-        leader_alive: view.leader.is_some(),
-        last_leader: None,
-        leader_gone: view.gone_leader.is_some(),
-        quiet_for: Duration::ZERO,
-        fresh: view.term == 0,
-        // The founding membership is entry 0, and each leader begins with an entry.
-        never_led: view.term == 0 || (view.last_log == Some(0) && !view.vote.committed),
-        lease: timing.lease(),
-        timeout: Duration::MAX,
-        step: timing.step(),
+/// A node's election. Clones share it.
+#[derive(Clone)]
+pub(crate) struct SharedElection(Arc<Shared>);
+
+struct Shared {
+    election: Mutex<Election>,
+    /// A copy for requests, so that they never wait for a decision.
+    published: Mutex<Standing>,
+}
+
+impl SharedElection {
+    pub fn new(options: &Options) -> Self {
+        let election = Election::new(options.me, Policy(options.policy), Instant::now());
+        Self(Arc::new(Shared { published: Mutex::new(election.standing), election: Mutex::new(election) }))
+    }
+
+    pub fn standing(&self) -> Standing {
+        *self.0.published.lock()
+    }
+
+    /// Passes an event and its time to the election, and publishes the result.
+    pub(super) fn tell<T>(&self, event: impl FnOnce(&mut Election, Instant) -> T) -> T {
+        let mut election = self.0.election.lock();
+        let result = event(&mut election, Instant::now());
+        *self.0.published.lock() = election.standing;
+        result
+    }
+
+    /// Notes a message from the node with this vote. Only a leader's vote is committed.
+    pub fn note_message(&self, vote: &RaftVote) {
+        if vote.committed {
+            let (term, leader) = (vote.leader_id.term, MemberId(vote.leader_id.voted_for));
+            self.tell(|election, now| election.on_leader_message(now, term, leader));
+        }
+    }
+
+    /// See [`Election::on_pre_vote_granted`].
+    pub fn counts_pre_vote(&self, term: Term, asked: Instant) -> bool {
+        self.tell(|election, _| election.on_pre_vote_granted(term, asked))
     }
 }
 
-/// The view of a leader that is about to hand over. It shows which voters could lead, but no turns.
-pub fn transfer_view(consensus: &Consensus) -> ElectionView {
-    election_view(&consensus.view(), consensus.me(), consensus.timing())
-}
-
-/// The driver's memory between two looks at the cluster.
-struct Driver {
-    consensus: Consensus,
-    policy: ElectionPolicy,
-    metrics: Arc<Metrics>,
-    vote: Option<Vote>,
-    /// See [`ElectionView::quiet_for`].
-    quiet_since: Instant,
-    last_leader: Option<MemberId>,
-    /// The term of the last leader.
-    led: Term,
-    /// The random part of each wait, from 0 to 1, so that two nodes do not campaign at the same moment.
-    spread: f64,
-    /// The time at which the engine became the leader. `None` if it does not lead.
-    leads_since: Option<Instant>,
-    /// The time of this node's last campaign. There is at most one in each step.
-    campaigned: Option<Instant>,
-    gone_leader: Option<MemberId>,
-    /// The earliest time of the next transfer.
-    transfer_after: Instant,
-    transfer_pause: Duration,
-    /// The node for which this node waits, according to its log.
-    waiting_for: Option<MemberId>,
-}
-
-/// Runs until the engine stops.
-pub async fn drive(consensus: Consensus, policy: ElectionPolicy, metrics: Arc<Metrics>) {
-    let period = consensus.timing().heartbeat / 2;
-    let now = Instant::now();
-    // This node does not know who led before its last vote. So that vote counts as the first after a leader.
-    let vote_before = consensus.view().term.saturating_sub(1);
-    let mut driver = Driver {
-        consensus,
-        policy,
-        metrics,
-        vote: None,
-        quiet_since: now,
-        last_leader: None,
-        led: vote_before,
-        spread: 0.0,
-        leads_since: None,
-        campaigned: None,
-        gone_leader: None,
-        transfer_after: now,
-        transfer_pause: TRANSFER_PAUSE,
-        waiting_for: None,
-    };
-    let consensus = driver.consensus.clone();
-    let mut ticks = consensus.ticks(period);
-    let looking = async {
-        let mut ended = std::pin::pin!(consensus.leader_ended());
+/// Ticks twice in each heartbeat interval, and at once when the leader's process has ended. Never returns.
+pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>) {
+    let mut ticks = consensus.ticks(consensus.timing().heartbeat / 2);
+    let ticking = async {
+        let mut ended = pin!(consensus.leader_ended());
         loop {
             tokio::select! { biased;
                 () = &mut ended => ended.set(consensus.leader_ended()),
                 _ = ticks.tick() => {}
             }
-            driver.look().await;
+            tick(&consensus, &metrics).await;
         }
     };
-    futures::future::join(consensus.tick_engine_while_leading(), looking).await;
+    futures::future::join(consensus.tick_engine_while_leading(), ticking).await;
 }
 
-impl Driver {
-    async fn look(&mut self) {
-        let (view, timing) = (self.consensus.view(), self.consensus.timing());
-        self.remember(&view);
-        if view.engine_leads {
-            self.consensus.note_leading(view.last_log);
-        }
-        let unanswered = self.unanswered_for(&view, timing);
-        self.consensus.silence_without_quorum(unanswered);
+async fn tick(consensus: &Consensus, metrics: &Metrics) {
+    let (cluster, random) = (consensus.cluster(), random::rng().random());
+    if cluster.engine.leads {
+        consensus.inner.log_ends.lock().note(cluster.last_log);
+    }
 
-        let lease = self.campaign_wait(&view, timing);
-        let policy_view = ElectionView {
-            fitness: self.consensus.fitness(),
-            last_leader: self.last_leader,
-            quiet_for: self.quiet_since.elapsed(),
-            lease,
-            timeout: self.random_timeout(&view, timing, lease),
-            ..election_view(&view, self.consensus.me(), timing)
+    let actions = consensus.inner.election.tell(|election, now| election.on_tick(now, random, &cluster));
+    let name = |id| consensus.view().name_of(id).to_owned();
+    for action in actions {
+        match action {
+            Action::Campaign => {
+                metrics.elections_started.inc();
+                consensus.campaign().await;
+            }
+            Action::Transfer(to, why) => {
+                consensus.log_event(&format!("Handing over to {}, {why}", name(to)));
+                consensus.transfer(to).await;
+            }
+            Action::AnnounceTurn(of) => {
+                consensus.log_event(&format!("Waiting for {} to become leader", name(of)))
+            }
+            Action::CountLeader => drop(metrics.leader_changes.inc()),
+        }
+    }
+}
+
+/// The events that come from the transport and from the node.
+impl Consensus {
+    /// The reply to a pre-vote. `None` if a leader is alive.
+    pub(crate) async fn answer_pre_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<Option<VoteResponse<TypeConfig>>, String> {
+        // The candidate may have noticed the end of the leader a moment earlier.
+        self.probe_leader().await;
+        let (asker, its_log) = (request.vote.leader_id, request.last_log_id.map(from_raft_id));
+        let response = self.inner.raft.pre_vote(request).await.map_err(|error| error.to_string())?;
+
+        let request = PreVote {
+            candidate: MemberId(asker.voted_for),
+            term: asker.term,
+            is_qualified: response.vote_granted,
+            has_same_log: self.inner.log.last_id() == its_log,
         };
-        match decide(self.policy, &policy_view) {
-            Decision::Wait => self.log_waiting(&policy_view),
-            Decision::Campaign => self.campaign(&view, policy_view.step).await,
-            Decision::TransferTo(to) => self.transfer(&view, to).await,
+        let cluster = self.cluster();
+        Ok(match self.inner.election.tell(|election, now| election.on_pre_vote(now, request, &cluster)) {
+            Answer::LeaderIsAlive => None,
+            answer => Some(VoteResponse { vote_granted: answer == Answer::Grant, ..response }),
+        })
+    }
+
+    /// The reply to a request for a vote. `None` if a leader is alive.
+    pub(crate) async fn answer_vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<Option<VoteResponse<TypeConfig>>, String> {
+        let (engine, is_transfer) = (self.engine(), request.leadership_transfer);
+        if !self.inner.election.tell(|election, now| election.on_vote(now, is_transfer, &engine)) {
+            return Ok(None);
+        }
+        self.inner.raft.vote(request).await.map(Some).map_err(|error| error.to_string())
+    }
+
+    /// Notes whether a condition holds that makes this node a bad leader.
+    pub fn set_condition(&self, condition: Condition, holds: bool) {
+        self.inner.election.tell(|election, _| election.on_condition(condition, holds));
+    }
+
+    pub fn has_condition(&self, condition: Condition) -> bool {
+        self.inner.election.standing().conditions.holds(condition)
+    }
+
+    /// The voter that should take over from this leader, if one could lead at once.
+    pub fn successor(&self) -> Option<MemberId> {
+        let cluster = self.cluster();
+        self.inner.election.tell(|election, _| election.successor(&cluster))
+    }
+
+    /// Whether this voter answers this leader, and has the entries that it can have by now.
+    pub fn is_caught_up(&self, id: MemberId) -> bool {
+        self.cluster().voters.iter().any(|voter| voter.id == id && voter.is_caught_up)
+    }
+
+    /// The reason why an operator cannot move the leadership, if there is one.
+    pub fn forbids_transfer(&self) -> Option<&'static str> {
+        Policy(self.options().policy).forbids_transfer()
+    }
+}
+
+/// The facts.
+impl Consensus {
+    pub(crate) fn engine(&self) -> Engine {
+        self.engine_of(&self.inner.raft.metrics().borrow_watched())
+    }
+
+    pub(crate) fn engine_of(&self, metrics: &RaftMetrics) -> Engine {
+        // Every request needs this, so it does not make the sets of `voter_ids`.
+        let (configs, me) = (metrics.membership_config.membership().get_joint_config(), self.me().0);
+        let votes = configs.iter().any(|voters| voters.contains(&me));
+        Engine {
+            term: metrics.current_term,
+            vote: from_raft_vote(&metrics.vote),
+            leads: metrics.state == ServerState::Leader,
+            quorum_acked_ago: metrics.last_quorum_acked.map(|at| at.elapsed()),
+            votes,
+            is_alone: votes && configs.iter().flatten().all(|id| *id == me),
+            timing: self.timing(),
         }
     }
 
-    /// The wait after the last change of the vote: the lease, or the time that the current election may take.
-    fn campaign_wait(&self, view: &View, timing: Timing) -> Duration {
-        let lease = timing.lease();
-        if view.vote.committed {
-            return lease;
-        }
-        let time = election_time(timing, self.consensus.vote_time(), view.term, self.led);
-        if time > lease { time.mul_f64(1.0 + self.spread * MAX_SPREAD) } else { lease }
-    }
-
-    /// See [`ElectionView::timeout`]. `wait` is the result of [`Driver::campaign_wait`].
-    fn random_timeout(&self, view: &View, timing: Timing, wait: Duration) -> Duration {
-        if view.alone && self.campaigned.is_none() {
-            return Duration::ZERO;
-        }
-        // The lease protects a leader, so it does not apply after a start or during a quick election.
-        let has_leader = view.vote.committed && self.last_leader.is_some();
-        let protected = if has_leader || wait > timing.lease() { wait } else { Duration::ZERO };
-        // A campaign that has failed starts the random wait again.
-        let campaigned = self.campaigned.and_then(|at| at.checked_duration_since(self.quiet_since));
-        let began = campaigned.map_or(protected, |campaigned| campaigned.max(protected));
-        let range = timing.election_timeout.saturating_sub(timing.shortest_wait());
-        let answers = if has_leader && campaigned.is_none() { 0 } else { 2 };
-        timing.allow(began + timing.shortest_wait() + range.mul_f64(self.spread), answers)
-    }
-
-    /// The time since a quorum last answered this leader, or since the first answers were due.
-    fn unanswered_for(&mut self, view: &View, timing: Timing) -> Duration {
-        if !view.engine_leads || view.alone {
-            self.leads_since = None;
-            return Duration::ZERO;
-        }
-        let led_for = self.leads_since.get_or_insert_with(Instant::now).elapsed();
-        let first_answers = timing.allow(self.consensus.vote_time(), 2);
-        let overdue = led_for.saturating_sub(first_answers);
-        view.quorum_acked_ago.map_or(overdue, |ago| ago.min(led_for))
-    }
-
-    fn remember(&mut self, view: &View) {
-        if self.vote != Some(view.vote) {
-            debug_assert!(
-                self.vote.is_none_or(
-                    |old| old.term < view.vote.term || old.term == view.vote.term && !old.committed
-                ),
-                "terms only grow, and each has at most one leader: {:?} became {:?}",
-                self.vote,
-                view.vote
-            );
-            self.vote = Some(view.vote);
-            self.quiet_since = Instant::now();
-            self.spread = random::rng().random();
-            if view.vote.committed {
-                self.led = view.vote.term;
-            }
-        }
-        if std::mem::replace(&mut self.gone_leader, view.gone_leader) != view.gone_leader {
-            self.quiet_since = Instant::now();
-            self.last_leader = view.gone_leader.or(self.last_leader);
-        }
-        if let Some(leader) = view.leader {
-            if self.last_leader != Some(leader) {
-                self.metrics.leader_changes.inc();
-            }
-            self.last_leader = Some(leader);
-            self.waiting_for = None;
-            self.consensus.inner.tie_break.reset();
-            // Each message of a leader restarts the wait, and while this node leads, every look does.
-            let quiet_for = if view.engine_leads { Duration::ZERO } else { view.silent_for };
-            self.quiet_since = Instant::now() - quiet_for.min(self.quiet_since.elapsed());
-            if !view.engine_leads {
-                // Another node leads, so the last transfer, if there was one, has succeeded.
-                self.transfer_pause = TRANSFER_PAUSE;
-            }
-        }
-    }
-
-    async fn campaign(&mut self, view: &View, step: Duration) {
-        // A voter whose removal is not committed yet may be the only one that can win.
-        let votes = view.member(self.consensus.me()).is_some_and(|me| me.voter) || !view.membership_committed;
-        if !votes || view.engine_leads || self.campaigned.is_some_and(|at| at.elapsed() < step) {
-            return;
-        }
-        self.campaigned = Some(Instant::now());
-        self.spread = random::rng().random();
-        self.metrics.elections_started.inc();
-        self.consensus.campaign().await;
-    }
-
-    async fn transfer(&mut self, view: &View, to: MemberId) {
-        if Instant::now() < self.transfer_after || view.joint {
-            return;
-        }
-        let name = view.name_of(to);
-        let why = match self.consensus.fitness() {
-            Fitness::DiskLow => "whose disk has more room",
-            Fitness::DiskStalled => "whose disk answers",
-            Fitness::LosesLargePackets => "whose large packets arrive",
-            _ => "which ranks higher",
+    fn cluster(&self) -> Cluster {
+        let (view, engine) = (self.view(), self.engine());
+        let leads = view.leader == Some(self.me());
+        let alive_for = engine.timing.allow(engine.timing.heartbeat * ALIVE_HEARTBEATS, 1);
+        let voter = |member: &MemberView| Voter {
+            id: member.id,
+            name: member.name.clone(),
+            is_fit: !member.draining,
+            is_unreachable: member.unreachable,
+            is_caught_up: leads && member.matched >= member.due && member.answered_within(alive_for),
         };
-        self.consensus.log_event(&format!("Handing over to {name}, {why}"));
-        // The pause doubles until a transfer succeeds.
-        self.transfer_after = Instant::now() + self.transfer_pause;
-        self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
-        self.consensus.transfer(to).await;
-    }
 
-    /// Logs once for which node a ranked policy waits.
-    fn log_waiting(&mut self, view: &ElectionView) {
-        let policy = policy(self.policy);
-        if !policy.follows_ranks() || view.leader_alive || (!view.fresh && view.quiet_for < view.lease) {
-            return;
-        }
-        let first = ranked::ranking(policy, view).first().map(|voter| (voter.id, voter.name.clone()));
-        if let Some((id, name)) = first
-            && id != view.me
-            && self.waiting_for != Some(id)
-        {
-            self.waiting_for = Some(id);
-            self.consensus.log_event(&format!("Waiting for {name} to become leader"));
+        Cluster {
+            engine,
+            voters: view.voters().map(voter).collect(),
+            last_log: view.last_log,
+            is_joint: view.joint,
+            is_membership_committed: view.membership_committed,
+            vote_time: Duration::from_millis(self.inner.vote_ms.load(Ordering::Relaxed)),
         }
     }
 }

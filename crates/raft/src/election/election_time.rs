@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bellwether_base::types::Term;
 
-use super::super::timing::Timing;
+use crate::timing::Timing;
 
 /// Enough for syncs of several seconds.
 const MAX_TIME: Duration = Duration::from_secs(10);

@@ -1,80 +1,42 @@
-//! The election policies. Each is one type, and no other code asks which of them is in force.
+//! The order of the candidates. The setting `ELECTION` chooses it, and no other code asks which policy is in force.
+//!
+//! Under `raft`, random timeouts decide who asks for votes after a silence. Under `lowest-id` and `highest-id`, the
+//! voters take turns by their names. Votes still decide, so a policy cannot elect a node that lacks committed entries.
+//!
+//! Every policy has an order, because it also chooses the first leader of a new cluster, a leader's successor, the
+//! first candidate after a crash, and the winner of a tie.
 
-use std::cmp::Ordering;
+use bellwether_base::types::ElectionPolicy;
 
-use super::{Decision, ElectionView, ranked};
-use bellwether_base::types::{ElectionPolicy, MemberName};
+use super::cluster::Voter;
 
-/// The rules in which policies differ.
-pub trait Policy: Sync {
-    /// Decides the next step of a node that is fit to lead.
-    fn decide(&self, view: &ElectionView) -> Decision;
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy(pub ElectionPolicy);
 
-    /// `Less` if the first name has its turn before the second. The order also chooses the first leader of a new
-    /// cluster, a leader's successor, and the winner of a tie.
-    fn rank(&self, a: &MemberName, b: &MemberName) -> Ordering {
-        a.cmp(b)
+impl Policy {
+    /// Whether turns replace the random timeout, so that the first rank wins if it can.
+    pub(super) fn takes_turns(self) -> bool {
+        self.0 != ElectionPolicy::Raft
     }
 
-    /// Whether the first rank is promised the leadership if it can win. Other nodes then wait for it.
-    fn follows_ranks(&self) -> bool {
-        true
+    /// Whether an earlier rank takes the leadership back when it returns, as in the bully algorithm.
+    pub(super) fn is_bully(self) -> bool {
+        self.0 == ElectionPolicy::HighestId
     }
 
     /// The reason why an operator cannot move the leadership, if there is one.
-    fn forbids_transfer(&self) -> Option<&'static str> {
-        None
+    pub(super) fn forbids_transfer(self) -> Option<&'static str> {
+        let why = "with ELECTION=highest-id the highest name leads: it would take the leadership back";
+        self.is_bully().then_some(why)
     }
-}
 
-/// The policy that a value of the setting `ELECTION` names.
-pub fn policy(name: ElectionPolicy) -> &'static dyn Policy {
-    match name {
-        ElectionPolicy::Raft => &RandomTimeout,
-        ElectionPolicy::LowestId => &LowestId,
-        ElectionPolicy::HighestId => &Bully,
-    }
-}
-
-/// A node campaigns after a random timeout (Raft, section 5.2).
-struct RandomTimeout;
-
-impl Policy for RandomTimeout {
-    fn decide(&self, view: &ElectionView) -> Decision {
-        if view.leader_gone {
-            // All nodes notice the end of a process at once. Turns keep them from splitting the vote.
-            return ranked::take_turns(self, view);
+    /// The voters by their ranks, the first one first.
+    pub(super) fn order<'a>(self, voters: impl Iterator<Item = &'a Voter>) -> Vec<&'a Voter> {
+        let mut voters: Vec<&Voter> = voters.collect();
+        match self.0 {
+            ElectionPolicy::Raft | ElectionPolicy::LowestId => voters.sort_by(|a, b| a.name.cmp(&b.name)),
+            ElectionPolicy::HighestId => voters.sort_by(|a, b| b.name.cmp(&a.name)),
         }
-        if !view.leader_alive && view.quiet_for >= view.timeout { Decision::Campaign } else { Decision::Wait }
-    }
-
-    fn follows_ranks(&self) -> bool {
-        false
-    }
-}
-
-/// The lowest name campaigns first. The return of a lower node does not interrupt a leader.
-struct LowestId;
-
-impl Policy for LowestId {
-    fn decide(&self, view: &ElectionView) -> Decision {
-        ranked::take_turns(self, view)
-    }
-}
-
-/// The highest name leads, and takes over when it returns.
-struct Bully;
-
-impl Policy for Bully {
-    fn decide(&self, view: &ElectionView) -> Decision {
-        if view.leads { ranked::yield_to_better(self, view) } else { ranked::take_turns(self, view) }
-    }
-
-    fn rank(&self, a: &MemberName, b: &MemberName) -> Ordering {
-        b.cmp(a)
-    }
-
-    fn forbids_transfer(&self) -> Option<&'static str> {
-        Some("with ELECTION=highest-id the highest name leads: it would take the leadership back")
+        voters
     }
 }

@@ -25,7 +25,6 @@ use bellwether_wal::Log;
 use super::super::events::{self, EventKind, VoteAnswer};
 use super::super::runtime::allow_until;
 use super::super::state_machine::SnapshotData;
-use super::super::tie_break::TieBreak;
 use super::super::types::{
     Member, RaftSnapshot, RaftVote, TypeConfig, entry_to_pb, from_raft_id, log_id_from_pb, log_id_to_pb,
     vote_from_pb, vote_to_pb,
@@ -49,18 +48,17 @@ pub struct NetworkFactory {
     log: Log,
     /// For snapshots.
     workers: Workers,
-    tie_break: TieBreak,
 }
 
 impl NetworkFactory {
-    pub fn new(pool: PeerPool, log: Log, workers: Workers, tie_break: TieBreak) -> Self {
-        Self { pool, log, workers, tie_break }
+    pub fn new(pool: PeerPool, log: Log, workers: Workers) -> Self {
+        Self { pool, log, workers }
     }
 
     fn network(&self, target: u64, node: &Member, heartbeats: bool) -> PeerNetwork {
         let (peer, workers) = (self.pool.peer(MemberId(target), node), self.workers.clone());
         let heartbeats = heartbeats.then(|| Heartbeats::new(peer.clone()));
-        PeerNetwork { peer, heartbeats, log: self.log.clone(), workers, tie_break: self.tie_break.clone() }
+        PeerNetwork { peer, heartbeats, log: self.log.clone(), workers }
     }
 }
 
@@ -82,7 +80,6 @@ pub struct PeerNetwork {
     heartbeats: Option<Heartbeats>,
     log: Log,
     workers: Workers,
-    tie_break: TieBreak,
 }
 
 pub(super) fn unreachable(why: impl ToString) -> RpcError {
@@ -229,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         }
         let reply = vote_reply_from_pb(reply)?;
         self.note_answer(asked, &request, &reply);
-        if reply.vote_granted && self.tie_break.yields(asked.term, began) {
+        if reply.vote_granted && !self.peer.election().counts_pre_vote(asked.term, began) {
             return Err(unreachable("an earlier rank has asked at the same time"));
         }
         Ok(reply)

@@ -16,6 +16,7 @@ use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{LogIndex, MemberId};
 use bellwether_store::{ReceivedSnapshot, SnapshotWriter};
 
+use super::super::election::Condition;
 use super::super::state_machine::SnapshotData;
 use super::connection::Client;
 use super::pacing::Window;
@@ -35,11 +36,11 @@ impl RaftServer {
     where
         S: Stream<Item = Result<pb::FetchRequest, Status>> + Send + Unpin + 'static,
     {
-        if self.inner.pool.restrictions().state_differs() {
+        if self.consensus.has_condition(Condition::StateDiffers) {
             return Err(Status::failed_precondition("its data differs from that of the other nodes"));
         }
-        self.inner.machine.flush().await.map_err(stopped)?;
-        let image = self.inner.store.image().map_err(stopped)?;
+        self.consensus.inner.machine.flush().await.map_err(stopped)?;
+        let image = self.consensus.inner.store.image().map_err(stopped)?;
         if image.applied().last.is_none_or(|last| last.index < at_least) {
             return Err(Status::failed_precondition(format!("it has not applied log entry {at_least} yet")));
         }
@@ -53,13 +54,14 @@ impl RaftServer {
             let next = tokio::time::timeout(SNAPSHOT_STALL, next);
             next.map(move |next| next.ok().flatten().unwrap_or_else(gone).map(drop)).boxed()
         });
-        let window = Window::new(self.inner.pool.distances().timing_of(member).round_trip);
+        let window = Window::new(self.consensus.inner.pool.distances().timing_of(member).round_trip);
         let meter = ProgressSlot::default().begin(format!("snapshot for the repair of member {member}"));
 
         let (header, transfer) =
             (pb::SnapshotHeader { format: SNAPSHOT_FORMAT, ..Default::default() }, Transfer::begin());
         let (image, pace) = (SnapshotData::Image(Box::new(image)), Pace { arrival, window, meter });
-        let parts = snapshot_parts(header, image, transfer.clone(), pace, self.inner.workers.clone());
+        let parts =
+            snapshot_parts(header, image, transfer.clone(), pace, self.consensus.inner.workers.clone());
         let failure = stream::once(async move { stream::iter(transfer.take_failure()) }).flatten();
         Ok(parts.map(Ok).chain(failure.map(|why| Err(Status::unavailable(why)))))
     }

@@ -18,13 +18,15 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use bellwether_base::env::Net;
+use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::random::rng;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::PeerMetrics;
 use bellwether_base::proto::peer::Header;
 use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
 
-use super::super::check_quorum::Restrictions;
+use super::super::Options;
+use super::super::election::{Condition, SharedElection};
 use super::super::events::Events;
 use super::super::timing::{Distances, Timing};
 use super::super::types::Member;
@@ -67,7 +69,7 @@ struct Common {
     addresses: Addresses,
     distances: Distances,
     events: Arc<Events>,
-    restrictions: Restrictions,
+    election: SharedElection,
     refusals: mpsc::UnboundedSender<PeerRefusal>,
     returned: mpsc::UnboundedSender<MemberId>,
 }
@@ -132,9 +134,13 @@ impl Peer {
         &self.common.events
     }
 
+    pub(super) fn election(&self) -> &SharedElection {
+        &self.common.election
+    }
+
     /// Whether this node may send a message that only a leader sends.
     pub fn may_lead(&self) -> Result<(), &'static str> {
-        match self.common.restrictions.is_silent() {
+        match self.election().standing().is_silent && !is_planted(Bug::LeaderNeverSilent) {
             true => {
                 Err("no quorum answers: this node sends nothing, so that the other nodes can elect a leader")
             }
@@ -144,7 +150,7 @@ impl Peer {
 
     /// Whether this node may send a snapshot.
     pub fn may_send_snapshot(&self) -> Result<(), &'static str> {
-        match self.common.restrictions.state_differs() {
+        match self.election().standing().conditions.holds(Condition::StateDiffers) {
             true => Err("the data of this node differs from the other nodes: it sends no snapshots"),
             false => self.may_lead(),
         }
@@ -413,26 +419,22 @@ pub struct PeerNews {
 }
 
 impl PeerPool {
-    pub fn new(
+    pub(crate) fn new(
         net: Arc<dyn Net>,
-        header: Header,
-        timing: Timing,
+        options: &Options,
         faults: Faults,
         addresses: Addresses,
         metrics: Arc<Metrics>,
         events: Arc<Events>,
+        election: SharedElection,
     ) -> (Self, PeerNews) {
         let (refusals, refused) = mpsc::unbounded_channel();
         let (returned, returns) = mpsc::unbounded_channel();
-        let (distances, restrictions) = (Distances::new(timing), Restrictions::default());
-        let common = Common { net, addresses, distances, events, restrictions, refusals, returned };
+        // The header gets its receiver from each peer.
+        let (distances, header) = (Distances::new(options.timing), options.header_to(MemberId(0)));
+        let common = Common { net, addresses, distances, events, election, refusals, returned };
         let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
         (pool, PeerNews { refusals: refused, returned: returns })
-    }
-
-    /// The limits of this node as a leader.
-    pub fn restrictions(&self) -> &Restrictions {
-        &self.common.restrictions
     }
 
     /// Connects to all members again, for example with a new certificate. Members that no longer trust the
@@ -486,7 +488,6 @@ pub(super) mod tests {
     use crate::timing::tests::DEFAULTS;
     use bellwether_base::env::clock::SystemClock;
     use bellwether_base::env::net::{self, BoxStream, Listener};
-    use bellwether_base::proto::peer::Run;
 
     use super::*;
 
@@ -496,10 +497,18 @@ pub(super) mod tests {
     }
 
     fn pool_on(net: Arc<dyn Net>) -> (PeerPool, PeerNews) {
-        let header =
-            Header { cluster: 1, from: 1, run: Some(Run { starts: 1, nonce: 1 }), ..Header::default() };
-        let events = Arc::new(Events::new(Arc::new(SystemClock)));
-        PeerPool::new(net, header, DEFAULTS, Faults::default(), Addresses::default(), Arc::default(), events)
+        let options = Options { timing: DEFAULTS, ..crate::testing::options() };
+        let (events, election) =
+            (Arc::new(Events::new(Arc::new(SystemClock))), SharedElection::new(&options));
+        PeerPool::new(
+            net,
+            &options,
+            Faults::default(),
+            Addresses::default(),
+            Arc::default(),
+            events,
+            election,
+        )
     }
 
     /// Each connection takes a second. The number of attempts is counted.

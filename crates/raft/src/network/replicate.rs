@@ -184,11 +184,11 @@ impl RaftServer {
     where
         S: Stream<Item = Result<pb::AppendRequest, Status>> + Send + 'static,
     {
-        let contact = self.inner.leader_contact.clone();
+        let election = self.consensus.inner.election.clone();
         // A broken stream ends the input. If the leader is alive, it opens another one.
         let (checker, refused) = (self.clone(), Arc::<Mutex<Option<Status>>>::default());
         let refusal = refused.clone();
-        let requests = messages.scan(self.inner.detector.guard_stream(), move |_, message| {
+        let requests = messages.scan(self.consensus.inner.detector.guard_stream(), move |_, message| {
             let request = message.and_then(request_from_pb).ok();
             let checked = request.as_ref().map_or(Ok(()), |request| checker.check_committed(request));
             if let Err(status) = checked {
@@ -196,12 +196,12 @@ impl RaftServer {
                 return std::future::ready(None);
             }
             if let Some(request) = &request {
-                contact.note(&request.vote);
+                election.note_message(&request.vote);
             }
             std::future::ready(request)
         });
 
-        let replies = self.inner.raft.stream_append(requests);
+        let replies = self.consensus.inner.raft.stream_append(requests);
         let this = self.clone();
         let encode = move |result| reply_to_pb(result, this.declines());
         let replies = replies.map(move |reply| reply.map(&encode).map_err(stopped));

@@ -6,6 +6,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::thread::{self, ThreadId};
 
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
@@ -14,6 +15,8 @@ struct HeldStream<S> {
     stream: Option<S>,
     /// The connection's task, while it waits for the next message.
     waiting: Option<Waker>,
+    /// The thread of the owner, which is the core.
+    thread: ThreadId,
 }
 
 /// The connection's half: the stream itself, until it is revoked.
@@ -23,7 +26,11 @@ pub struct Revocable<S>(Arc<Mutex<HeldStream<S>>>);
 pub struct Revoker<S>(Arc<Mutex<HeldStream<S>>>);
 
 pub fn revocable<S: Stream + Unpin>(stream: S) -> (Revocable<S>, Revoker<S>) {
-    let held = Arc::new(Mutex::new(HeldStream { stream: Some(stream), waiting: None }));
+    let held = Arc::new(Mutex::new(HeldStream {
+        stream: Some(stream),
+        waiting: None,
+        thread: thread::current().id(),
+    }));
     (Revocable(held.clone()), Revoker(held))
 }
 
@@ -32,7 +39,9 @@ impl<S: Stream + Unpin> Stream for Revocable<S> {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
         let mut held = self.0.lock();
-        let HeldStream { stream: Some(stream), waiting } = &mut *held else { return Poll::Ready(None) };
+        // openraft's issue 2245 cannot affect a stream that is polled on the engine's own thread.
+        debug_assert_eq!(held.thread, thread::current().id(), "a replication stream has left the core");
+        let HeldStream { stream: Some(stream), waiting, .. } = &mut *held else { return Poll::Ready(None) };
         let next = stream.poll_next_unpin(context);
         if next.is_pending() {
             match waiting {

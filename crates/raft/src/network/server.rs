@@ -1,24 +1,21 @@
 //! Receives messages for openraft. The caller has checked the header of each message.
 
-use std::cmp;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use tonic::Status;
 
 use bellwether_base::proto::peer as pb;
 
-use super::super::Inner;
+use super::super::Consensus;
 use super::super::committed::MissingEntries;
-use super::super::election::policy;
+use super::super::election::Fitness;
 use super::super::state_machine::SnapshotData;
 use super::super::types::{
     RaftSnapshot, RaftVote, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, entry_from_pb,
@@ -33,7 +30,7 @@ const BUSY_DISK: Duration = Duration::from_millis(20);
 /// The side of a running engine that answers other members.
 #[derive(Clone)]
 pub struct RaftServer {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) consensus: Consensus,
 }
 
 fn malformed(error: impl ToString) -> Status {
@@ -76,24 +73,19 @@ pub(super) fn vote_request_from_pb(message: pb::VoteRequest) -> Result<VoteReque
 impl RaftServer {
     /// Whether this node declines the leadership.
     pub(super) fn declines(&self) -> bool {
-        let restrictions = self.inner.pool.restrictions();
-        self.inner.draining.load(Ordering::Relaxed)
-            || restrictions.state_differs()
-            || restrictions.is_disk_low()
-            || restrictions.is_disk_stalled()
-            || restrictions.loses_large_packets()
+        self.consensus.inner.election.standing().fitness() != Fitness::Able
     }
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
     /// notice, because it expects every leader to have them.
     pub(super) fn check_committed(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
-        let committed = self.inner.raft.metrics().borrow_watched().local_committed;
+        let committed = self.consensus.inner.raft.metrics().borrow_watched().local_committed;
         let entries = request.entries.iter().map(|entry| from_raft_id(entry.log_id));
         let ids = request.prev_log_id.map(from_raft_id).into_iter().chain(entries);
         match committed.and_then(|committed| MissingEntries::among(ids, from_raft_id(committed))) {
             None => Ok(()),
             Some(missing) => {
-                self.inner.missing.send_replace(Some(missing));
+                self.consensus.inner.missing.send_replace(Some(missing));
                 let why = format!(
                     "this node has committed log entries up to {} that the leader lacks, so it accepts no other entries in their place",
                     missing.committed
@@ -108,24 +100,31 @@ impl RaftServer {
         self.check_committed(&request)?;
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let mut answering = pin!(self.inner.raft.append_entries(request));
+        let mut answering = pin!(self.consensus.inner.raft.append_entries(request));
         let response = match tokio::time::timeout(BUSY_DISK, &mut answering).await {
             Ok(response) => response,
             Err(_) if self.follows_while_writing(&vote) => {
-                self.inner.leader_contact.note(&vote);
+                self.consensus.inner.election.note_message(&vote);
                 return Ok(reply_to_pb(Ok(None), self.declines()));
             }
-            Err(_) if self.inner.disk_progress.lock().is_broken(self.inner.log.durable_id()) => {
+            Err(_)
+                if self
+                    .consensus
+                    .inner
+                    .disk_progress
+                    .lock()
+                    .is_broken(self.consensus.inner.log.durable_id()) =>
+            {
                 // The leader is alive, but must not count on this node.
-                self.inner.leader_contact.note(&vote);
+                self.consensus.inner.election.note_message(&vote);
                 return Err(Status::unavailable("its disk does not finish its writes"));
             }
             Err(_) => answering.await,
         };
         let response = response.map_err(stopped)?;
-        self.inner.disk_progress.lock().note_idle();
+        self.consensus.inner.disk_progress.lock().note_idle();
         if response.is_success() {
-            self.inner.leader_contact.note(&vote);
+            self.consensus.inner.election.note_message(&vote);
         }
         Ok(reply_to_pb(response.into_stream_result(prev, last), self.declines()))
     }
@@ -134,67 +133,35 @@ impl RaftServer {
     /// only when everything before is on disk, and large values may keep the disk busy for longer than a
     /// lease. But the leader only needs to know that this node has not voted for another one.
     pub(crate) fn follows_while_writing(&self, vote: &RaftVote) -> bool {
-        let last_vote = self.inner.log.vote().map(to_raft_vote);
-        last_vote == Some(*vote) && !self.inner.disk_progress.lock().is_broken(self.inner.log.durable_id())
+        let last_vote = self.consensus.inner.log.vote().map(to_raft_vote);
+        last_vote == Some(*vote)
+            && !self.consensus.inner.disk_progress.lock().is_broken(self.consensus.inner.log.durable_id())
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
-        let request = vote_request_from_pb(message)?;
-        if !request.leadership_transfer && self.inner.detector.protects_leader() {
-            return Ok(self.refused());
-        }
-        let response = self.inner.raft.vote(request).await.map_err(stopped)?;
-        Ok(vote_reply(response))
+        let response = self.consensus.answer_vote(vote_request_from_pb(message)?).await;
+        Ok(self.vote_reply(response.map_err(stopped)?))
     }
 
     pub async fn pre_vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
-        let request = vote_request_from_pb(message)?;
-        // The candidate may have noticed the end of the leader a moment earlier.
-        self.inner.detector.is_leader_gone().await;
-        if self.inner.detector.protects_leader() || self.has_just_won() {
-            return Ok(self.refused());
+        let response = self.consensus.answer_pre_vote(vote_request_from_pb(message)?).await;
+        Ok(self.vote_reply(response.map_err(stopped)?))
+    }
+
+    /// `None` refuses the candidate because a leader is alive, which the missing log shows.
+    fn vote_reply(&self, response: Option<VoteResponse<TypeConfig>>) -> pb::VoteReply {
+        let refusal =
+            || VoteResponse::new(self.consensus.inner.raft.metrics().borrow_watched().vote, None, false);
+        let VoteResponse { vote, vote_granted, last_log_id } = response.unwrap_or_else(refusal);
+        pb::VoteReply {
+            vote: Some(vote_to_pb(&vote)),
+            granted: vote_granted,
+            last: last_log_id.map(log_id_to_pb),
         }
-        let (candidate, its_log) = (request.vote.leader_id, request.last_log_id.map(from_raft_id));
-        let mut response = self.inner.raft.pre_vote(request).await.map_err(stopped)?;
-        if response.vote_granted {
-            let follows_ranks = policy(self.inner.options.policy).follows_ranks();
-            let could_win = follows_ranks && !self.declines() && self.inner.log.last_id() == its_log;
-            match self.compare_rank(candidate.voted_for) {
-                Some(cmp::Ordering::Less) => self.inner.tie_break.note_granted(candidate.term),
-                Some(_) if could_win => response.vote_granted = !self.inner.tie_break.objects(candidate.term),
-                _ => {}
-            }
-        }
-        Ok(vote_reply(response))
-    }
-
-    /// `Less` if this other member has its turn before this node. `None` unless both are members.
-    fn compare_rank(&self, member: u64) -> Option<cmp::Ordering> {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let name = |id| metrics.membership_config.membership().get_node(&id).map(|member| &member.name);
-        Some(policy(self.inner.options.policy).rank(name(member)?, name(self.inner.options.me.0)?))
-    }
-
-    /// Whether this node was just elected and waits for its first answers as the leader. The engine protects
-    /// a leader from other candidates only after a quorum has answered it. A leader without answers becomes
-    /// silent, and then this returns false.
-    fn has_just_won(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let leads = metrics.state == ServerState::Leader;
-        leads && metrics.last_quorum_acked.is_none() && !self.inner.pool.restrictions().is_silent()
-    }
-
-    /// Refuses the vote to a candidate while a leader is alive.
-    fn refused(&self) -> pb::VoteReply {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        pb::VoteReply { vote: Some(vote_to_pb(&metrics.vote)), granted: false, last: None }
     }
 
     pub async fn transfer_leader(&self, message: pb::TransferRequest) -> Result<pb::TransferReply, Status> {
-        if message.to == self.inner.options.me.0 && self.declines() {
+        if message.to == self.consensus.inner.options.me.0 && self.declines() {
             let refused =
                 "this node is stopping, its data differs from the other nodes, its disk is nearly full or hangs, or its network loses large packets"
                     .to_owned();
@@ -202,14 +169,15 @@ impl RaftServer {
         }
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = message.last.map(log_id_from_pb);
-        if message.to == self.inner.options.me.0 {
+        if message.to == self.consensus.inner.options.me.0 {
             // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.
-            let mut flushed = self.inner.raft.watch_log_progress();
+            let mut flushed = self.consensus.inner.raft.watch_log_progress();
             let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));
-            let _ = tokio::time::timeout(self.inner.pool.distances().timing().prompt(), arrived).await;
+            let _ =
+                tokio::time::timeout(self.consensus.inner.pool.distances().timing().prompt(), arrived).await;
         }
         let request = TransferLeaderRequest::new(from, message.to, last);
-        let response = self.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        let response = self.consensus.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(pb::TransferReply { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
     }
 
@@ -236,11 +204,11 @@ impl RaftServer {
             last_membership: StoredMembership::new(header.membership_at.map(log_id_from_pb), membership),
         };
         tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
-        let mut writer = self.inner.store.receive().map_err(stopped)?;
-        let mut meter = self.inner.receiving.begin("snapshot from the leader".to_owned());
+        let mut writer = self.consensus.inner.store.receive().map_err(stopped)?;
+        let mut meter = self.consensus.inner.receiving.begin("snapshot from the leader".to_owned());
         while let Some(part) = parts.next().await {
             let part = part?;
-            self.inner.leader_contact.note(&vote);
+            self.consensus.inner.election.note_message(&vote);
             let Some(pb::snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(malformed("a snapshot part that is not a chunk"));
             };
@@ -248,22 +216,15 @@ impl RaftServer {
             meter.add(chunk.len(), part.expected_bytes);
         }
         // To read everything back and sync it takes too long for the thread that answers votes.
-        let finished = self.inner.workers.run("snapshot-check", move || writer.finish()).await;
+        let finished = self.consensus.inner.workers.run("snapshot-check", move || writer.finish()).await;
         let received = finished.map_err(stopped)?.map_err(malformed)?;
         if received.applied.last.map(to_raft_id) != meta.last_log_id {
             return Err(malformed("the snapshot does not match its header"));
         }
         let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
-        let response = self.inner.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        let response =
+            self.consensus.inner.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         tracing::info!(upto = ?header.last.map(|id| id.index), "installed a snapshot");
         Ok(pb::SnapshotReply { vote: Some(vote_to_pb(&response.vote)) })
-    }
-}
-
-fn vote_reply(response: openraft::raft::VoteResponse<TypeConfig>) -> pb::VoteReply {
-    pb::VoteReply {
-        vote: Some(vote_to_pb(&response.vote)),
-        granted: response.vote_granted,
-        last: response.last_log_id.map(log_id_to_pb),
     }
 }

@@ -41,6 +41,7 @@ use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::{Command, StateCheck, command};
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, LogIndex, Role};
+use bellwether_raft::election::Condition;
 use bellwether_raft::{Consensus, ProposeError};
 use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher, Store};
 
@@ -159,7 +160,7 @@ impl StateComparer {
     }
 
     async fn ask_for_mark(&self, writes: &Writes) -> Option<()> {
-        let leader = self.consensus.reported_role().0.leader?;
+        let leader = self.consensus.leader()?;
         let mark = command::Op::StateCheck(StateCheck { leader: leader.0 });
         let command = Command { caller: Some(writes.own_caller()), ..mark.into() };
         writes.submit(command, WriteOptions::committed(COMPARED_WITHIN)).await.ok().map(drop)
@@ -236,7 +237,7 @@ impl StateComparer {
 
     fn set_alarm(&self, alarm: Option<Alarm>) {
         self.health.set_alarm(alarm.clone());
-        self.consensus.set_state_differs(alarm.is_some());
+        self.consensus.set_condition(Condition::StateDiffers, alarm.is_some());
         if let Err(error) = self.local.change_identity(|identity| identity.alarm = alarm) {
             tracing::error!(%error, "cannot save the alarm: a restart will forget it");
         }

@@ -186,7 +186,7 @@ impl Bootstrap {
         let mut all_answered = false;
         loop {
             tokio::time::sleep(SLOW_ROUND).await;
-            if all_answered && consensus.reported_role().0.leader.is_some() {
+            if all_answered && consensus.leader().is_some() {
                 continue;
             }
             if join::is_removed(local, consensus).await {

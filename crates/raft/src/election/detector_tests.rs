@@ -77,9 +77,9 @@ async fn a_leader_that_speaks_again_is_protected_again() {
 async fn the_end_of_a_stream_starts_a_check_of_the_port() {
     let port = listen(0).await;
     let server = follower_of(&*port, true).await;
-    let ended = server.inner.detector.leader_ended();
+    let ended = server.consensus.leader_ended();
     drop(port);
-    drop(server.inner.detector.guard_stream());
+    drop(server.consensus.inner.detector.guard_stream());
     ended.await;
     assert!(would_vote(&server).await);
 }
@@ -97,7 +97,7 @@ async fn a_leader_is_answered_while_the_disk_is_busy_unless_another_has_the_vote
     let message = pb::AppendRequest { vote, prev: Some(LAST), entries: vec![entry], ..Default::default() };
     let replies = server.append(stream::iter([Ok(message)]));
     let writing = tokio::spawn(replies.for_each(|_| ready(())));
-    while server.inner.log.last_id().is_none_or(|last| last.index == 0) {
+    while server.consensus.inner.log.last_id().is_none_or(|last| last.index == 0) {
         tokio::task::yield_now().await;
     }
     send_heartbeat(&server).await;
@@ -108,7 +108,7 @@ async fn a_leader_is_answered_while_the_disk_is_busy_unless_another_has_the_vote
     let question = pb::VoteRequest { vote, last, leadership_transfer: true, ..Default::default() };
     let voter = server.clone();
     let _voting = tokio::spawn(async move { voter.vote(question).await });
-    while server.inner.log.vote().is_none_or(|vote| vote.term == 1) {
+    while server.consensus.inner.log.vote().is_none_or(|vote| vote.term == 1) {
         tokio::task::yield_now().await;
     }
     assert!(!server.follows_while_writing(&leads));

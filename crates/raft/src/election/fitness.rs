@@ -1,0 +1,81 @@
+//! Answers one question: should this node lead?
+//!
+//! The node reports each [`Condition`] that speaks against it, and the worst one is its [`Fitness`]. A node that is not
+//! `Able` declines a transfer, campaigns only as a last resort, and hands over if it leads. It still votes and
+//! acknowledges entries, because its log is correct.
+
+/// Something that makes a node a bad leader, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// Its state differs from the other nodes' state, so it would spread wrong data in its snapshots.
+    StateDiffers,
+    /// Its disk is stalled while another voter's disk works. It would answer no writes.
+    OnlyDiskStalled,
+    /// Its large packets do not reach a majority. It would commit no large entry.
+    LosesLargePackets,
+    /// Its disk is nearly full. It would refuse writes for which other nodes have room.
+    DiskLow,
+    /// Its disk leaves a write unfinished, so it cannot store a vote.
+    DiskStalled,
+    /// It is about to stop.
+    Stopping,
+}
+
+const WORST_FIRST: [Condition; 6] = [
+    Condition::StateDiffers,
+    Condition::OnlyDiskStalled,
+    Condition::LosesLargePackets,
+    Condition::DiskLow,
+    Condition::DiskStalled,
+    Condition::Stopping,
+];
+
+/// The conditions that hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Conditions([bool; WORST_FIRST.len()]);
+
+impl Conditions {
+    pub(super) fn set(&mut self, condition: Condition, holds: bool) {
+        self.0[condition as usize] = holds;
+    }
+
+    pub fn holds(self, condition: Condition) -> bool {
+        self.0[condition as usize]
+    }
+
+    pub(super) fn fitness(self) -> Fitness {
+        WORST_FIRST.into_iter().find(|condition| self.holds(*condition)).map_or(Fitness::Able, Fitness::Unfit)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fitness {
+    Able,
+    Unfit(Condition),
+}
+
+impl Fitness {
+    /// The silence, in leases, after which even an unfit node asks for votes.
+    pub(super) fn leases_before_campaign(self) -> Option<u32> {
+        match self {
+            Fitness::Able => None,
+            // As the leader it serves nobody, and only gives its log to another node.
+            Fitness::Unfit(Condition::StateDiffers) => Some(20),
+            // That is enough time for the other nodes to hold an election.
+            Fitness::Unfit(_) => Some(4),
+        }
+    }
+
+    /// Why a successor is better, if this leader must hand over at once.
+    pub(super) fn reason_to_hand_over(self) -> Option<&'static str> {
+        match self {
+            Fitness::Unfit(Condition::OnlyDiskStalled) => Some("whose disk answers"),
+            Fitness::Unfit(Condition::LosesLargePackets) => Some("whose large packets arrive"),
+            Fitness::Unfit(Condition::DiskLow) => Some("whose disk has more room"),
+            // The node hands over by itself, after it has answered the writes under way.
+            Fitness::Unfit(Condition::StateDiffers | Condition::Stopping) => None,
+            // If all disks are stalled, no other voter is better.
+            Fitness::Unfit(Condition::DiskStalled) | Fitness::Able => None,
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! Tests of single rules. `traces` has whole elections.
+
+use bellwether_base::types::ElectionPolicy::{self, HighestId, LowestId, Raft};
+use bellwether_base::types::{MemberName, Role};
+
+use super::*;
+use crate::timing::tests::DEFAULTS;
+
+const POLICIES: [ElectionPolicy; 3] = [Raft, LowestId, HighestId];
+const LEASE: Duration = DEFAULTS.election_timeout;
+const TICK: Duration = Duration::from_millis(10);
+
+pub(super) fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+pub(super) fn voter(id: u64) -> Voter {
+    Voter {
+        id: MemberId(id),
+        name: MemberName::parse(&format!("node-{id}")).expect("a name"),
+        is_fit: true,
+        is_unreachable: false,
+        is_caught_up: false,
+    }
+}
+
+/// A new cluster of node-1 to node-`size`, whose ids are their numbers.
+pub(super) fn new_cluster(size: u64) -> Cluster {
+    let engine = Engine {
+        term: 0,
+        vote: Vote { term: 0, voted_for: 0, committed: false },
+        leads: false,
+        quorum_acked_ago: None,
+        votes: true,
+        is_alone: size == 1,
+        timing: DEFAULTS,
+    };
+    Cluster {
+        engine,
+        voters: (1..=size).map(voter).collect(),
+        last_log: Some(0),
+        is_joint: false,
+        is_membership_committed: true,
+        vote_time: Duration::ZERO,
+    }
+}
+
+/// One node of three, and its time.
+struct Node {
+    election: Election,
+    cluster: Cluster,
+    now: Instant,
+}
+
+impl Node {
+    fn new(me: u64, policy: ElectionPolicy) -> Self {
+        let now = Instant::now();
+        Self { election: Election::new(MemberId(me), Policy(policy), now), cluster: new_cluster(3), now }
+    }
+
+    /// The node has just heard this leader of term 1, or is that leader.
+    fn led_by(mut self, leader: u64) -> Self {
+        let (leads, engine) = (self.election.me == MemberId(leader), &mut self.cluster.engine);
+        (engine.term, engine.vote) = (1, Vote { term: 1, voted_for: leader, committed: true });
+        (engine.leads, engine.quorum_acked_ago) = (leads, leads.then_some(Duration::ZERO));
+        self.cluster.last_log = Some(1);
+        self.election.on_leader_message(self.now, 1, MemberId(leader));
+        assert_eq!(self.election.on_tick(self.now, 0.5, &self.cluster), [Action::CountLeader]);
+        self
+    }
+
+    fn with(mut self, condition: Condition) -> Self {
+        self.election.on_condition(condition, true);
+        self
+    }
+
+    fn voter(&mut self, id: usize) -> &mut Voter {
+        &mut self.cluster.voters[id - 1]
+    }
+
+    /// Ticks until the node campaigns or hands over, for at most `limit`. Returns the time, and the action.
+    fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
+        let began = self.now;
+        while self.now - began <= limit {
+            let actions = self.election.on_tick(self.now, 0.5, &self.cluster);
+            let is_deed = |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
+            let waited = self.now - began;
+            self.now += TICK;
+            if let Some(action) = actions.into_iter().find(is_deed) {
+                return Some((waited, action));
+            }
+        }
+        None
+    }
+
+    fn campaigns_after(&mut self) -> Duration {
+        let (waited, action) = self.acts_within(ms(60_000)).expect("a campaign");
+        assert_eq!(action, Action::Campaign);
+        waited
+    }
+
+    fn hands_over_to(&mut self) -> Option<u64> {
+        self.acts_within(ms(60_000)).map(|(_, action)| match action {
+            Action::Transfer(to, _) => to.0,
+            other => panic!("{other:?} is no handover"),
+        })
+    }
+
+    fn close_port(&mut self) -> bool {
+        self.election.on_port_closed(self.election.standing.contact.expect("a leader"))
+    }
+
+    fn pre_vote(&mut self, candidate: u64, term: Term) -> Answer {
+        let request =
+            PreVote { candidate: MemberId(candidate), term, is_qualified: true, has_same_log: true };
+        self.election.on_pre_vote(self.now, request, &self.cluster)
+    }
+
+    fn says(&self) -> (Role, Leadership) {
+        let (standing, engine) = (self.election.standing, &self.cluster.engine);
+        (standing.role(self.now, engine), standing.leadership(self.now, engine))
+    }
+}
+
+#[test]
+fn a_new_cluster_waits_for_its_first_rank_unless_that_is_unreachable_or_takes_too_long() {
+    for (policy, first) in [(Raft, 1), (LowestId, 1), (HighestId, 3)] {
+        assert_eq!(Node::new(first, policy).campaigns_after(), Duration::ZERO, "{policy:?}");
+        assert!(Node::new(2, policy).campaigns_after() >= FIRST_ELECTION, "{policy:?}");
+
+        let mut has_voted = Node::new(2, policy);
+        (has_voted.cluster.engine.term, has_voted.cluster.engine.vote.term) = (1, 1);
+        assert!(has_voted.campaigns_after() >= FIRST_ELECTION, "{policy:?}");
+
+        let mut cut_off = Node::new(2, policy);
+        cut_off.voter(first as usize).is_unreachable = true;
+        assert!(cut_off.campaigns_after() < LEASE, "{policy:?}");
+    }
+}
+
+#[test]
+fn under_raft_a_node_campaigns_after_the_lease_and_a_random_wait() {
+    let mut node = Node::new(3, Raft).led_by(1);
+    // 350 ms, and half of the way from 105 to 350 ms.
+    assert_eq!(node.campaigns_after(), ms(580));
+    assert_eq!(node.campaigns_after(), ms(220), "a failed campaign is followed only by the random wait");
+}
+
+#[test]
+fn the_voters_take_turns_in_rounds_without_the_lost_leader() {
+    for (policy, lost, [first, second]) in [(LowestId, 1, [2, 3]), (HighestId, 3, [2, 1])] {
+        let mut node = Node::new(first, policy).led_by(lost);
+        assert_eq!([node.campaigns_after(), node.campaigns_after()], [LEASE + TICK, ms(100)]);
+        assert_eq!(Node::new(second, policy).led_by(lost).campaigns_after(), LEASE + ms(60));
+    }
+}
+
+#[test]
+fn a_closed_port_ends_the_lease_until_the_leader_speaks_again() {
+    let mut node = Node::new(2, Raft).led_by(1);
+    let first = node.election.standing.contact.expect("a leader");
+    assert_eq!(node.pre_vote(3, 2), Answer::LeaderIsAlive);
+    assert!(!node.election.on_vote(node.now, false, &node.cluster.engine));
+    assert!(node.election.on_vote(node.now, true, &node.cluster.engine), "a transfer");
+
+    assert!(node.close_port() && !node.close_port());
+    assert_eq!((node.pre_vote(3, 2), node.campaigns_after()), (Answer::Grant, Duration::ZERO));
+
+    node.election.on_leader_message(node.now, 1, MemberId(1));
+    assert!(!node.election.on_port_closed(first), "that probe began before the message");
+    assert_eq!(node.pre_vote(3, 2), Answer::LeaderIsAlive);
+}
+
+#[test]
+fn a_node_yields_and_objects_once_in_a_term() {
+    let mut node = Node::new(2, LowestId);
+    for (term, is_first) in [(4, true), (4, false), (5, true)] {
+        node.now += TICK;
+        let asked = node.now;
+        assert!(node.election.on_pre_vote_granted(term, asked), "no pre-vote has crossed this one");
+        assert_eq!(node.pre_vote(1, term), Answer::Grant);
+        assert_eq!(node.election.on_pre_vote_granted(term, asked), !is_first);
+        assert_eq!(node.pre_vote(3, term), if is_first { Answer::MyTurnFirst } else { Answer::Grant });
+    }
+    assert_eq!(Node::new(2, Raft).pre_vote(3, 1), Answer::Grant);
+    assert_eq!(Node::new(2, LowestId).with(Condition::DiskLow).pre_vote(3, 1), Answer::Grant);
+}
+
+#[test]
+fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
+    for (policy, caught_up, is_fit, successor) in [
+        (Raft, 1, true, None),
+        (LowestId, 1, true, None),
+        (HighestId, 1, true, None),
+        (HighestId, 3, false, None),
+        (HighestId, 3, true, Some(3)),
+    ] {
+        let mut leader = Node::new(2, policy).led_by(2);
+        (leader.voter(caught_up).is_caught_up, leader.voter(caught_up).is_fit) = (true, is_fit);
+        assert_eq!(leader.hands_over_to(), successor, "{policy:?}, node-{caught_up}");
+    }
+}
+
+#[test]
+fn the_pause_doubles_after_each_transfer_that_fails() {
+    let mut leader = Node::new(2, HighestId).led_by(2);
+    leader.voter(3).is_caught_up = true;
+    let pauses = [(); 8].map(|()| (leader.acts_within(ms(60_000)).expect("a transfer").0 + TICK).as_secs());
+    assert_eq!(pauses, [0, 2, 4, 8, 16, 32, 60, 60]);
+}
+
+#[test]
+fn a_node_with_a_different_state_asks_for_votes_only_as_a_last_resort() {
+    for policy in POLICIES {
+        let mut node = Node::new(2, policy).with(Condition::StateDiffers).led_by(1);
+        assert_eq!(node.campaigns_after(), LEASE * 20 + TICK, "{policy:?}");
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_last() {
+    for policy in POLICIES {
+        for condition in [Condition::DiskLow, Condition::OnlyDiskStalled] {
+            let mut leader = Node::new(3, policy).led_by(3).with(condition);
+            assert_eq!(leader.hands_over_to(), None, "{policy:?}: no other voter is caught up");
+            (leader.voter(2).is_caught_up, leader.voter(2).is_fit) = (true, false);
+            assert_eq!(leader.hands_over_to(), None, "{policy:?}: its disk is no better");
+            leader.voter(2).is_fit = true;
+            assert_eq!(leader.hands_over_to(), Some(2), "{policy:?}");
+
+            let mut follower = Node::new(2, policy).with(condition).led_by(1);
+            assert_eq!(follower.campaigns_after(), LEASE * 4 + TICK, "{policy:?}");
+        }
+    }
+}
+
+#[test]
+fn a_successor_is_alive_caught_up_and_not_stopping() {
+    for (policy, first, second) in [(Raft, 1, 3), (LowestId, 1, 3), (HighestId, 3, 1)] {
+        let mut leader = Node::new(2, policy).led_by(2);
+        assert_eq!(leader.election.successor(&leader.cluster), None);
+        leader.cluster.voters.iter_mut().for_each(|voter| voter.is_caught_up = true);
+        assert_eq!(leader.election.successor(&leader.cluster), Some(MemberId(first)));
+        leader.voter(first as usize).is_fit = false;
+        assert_eq!(leader.election.successor(&leader.cluster), Some(MemberId(second)));
+    }
+}
+
+#[test]
+fn a_leader_is_one_only_while_a_quorum_acknowledges_it() {
+    let mut leader = Node::new(1, Raft).led_by(1);
+    for (acked_ago, says) in [
+        (Some(DEFAULTS.quorum_timeout()), (Role::Leader, Leadership::Confirmed)),
+        (Some(DEFAULTS.quorum_timeout() + TICK), (Role::Candidate, Leadership::Unknown)),
+        (None, (Role::Candidate, Leadership::JustElected)),
+    ] {
+        leader.cluster.engine.quorum_acked_ago = acked_ago;
+        assert_eq!(leader.says(), says);
+    }
+
+    // Without answers, a winner protects its term only until it falls silent.
+    assert_eq!(leader.pre_vote(2, 2), Answer::LeaderIsAlive);
+    assert_eq!(leader.acts_within(LEASE * 2), None);
+    assert_eq!((leader.election.standing.is_silent, leader.pre_vote(2, 2)), (true, Answer::Grant));
+
+    leader.cluster.engine.is_alone = true;
+    assert_eq!(leader.says(), (Role::Leader, Leadership::Confirmed));
+}
+
+#[test]
+fn a_follower_names_only_a_leader_that_it_heard_lately() {
+    let (waits, misses) = ((Role::Follower, Leadership::Unknown), (Role::Candidate, Leadership::Unknown));
+    assert_eq!(Node::new(1, Raft).says(), waits, "it has just started");
+
+    let mut node = Node::new(1, Raft).led_by(2);
+    node.now += LEASE;
+    assert_eq!(node.says(), (Role::Follower, Leadership::Other(MemberId(2))));
+    node.now += TICK;
+    assert_eq!(node.says(), misses);
+    node.cluster.engine.votes = false;
+    assert_eq!(node.says(), waits, "a learner never campaigns");
+    assert_eq!(node.acts_within(LEASE * 9), None);
+
+    let mut node = Node::new(1, Raft).led_by(2);
+    node.close_port();
+    assert_eq!(node.says(), misses);
+    assert_eq!(node.with(Condition::DiskStalled).says(), waits, "it cannot store a vote");
+}
