@@ -202,11 +202,32 @@ pub mod question {
 }
 /// Answered at once, without the disk. Versions that do not know it answer with `failed`, which
 /// serves just as well.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ping {
     /// Makes the message larger than one packet.
     #[prost(bytes = "bytes", tag = "1")]
     pub padding: ::prost::bytes::Bytes,
+    /// Only in the pings that measure the round trip, and only under ELECTION=raft. Older versions send none.
+    #[prost(message, optional, tag = "2")]
+    pub candidacy: ::core::option::Option<Candidacy>,
+}
+/// How good a leader the sender would be.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Candidacy {
+    /// LEADER_PRIORITY.
+    #[prost(uint32, tag = "1")]
+    pub priority: u32,
+    /// One for each voter that answers the sender.
+    #[prost(message, repeated, tag = "2")]
+    pub distances: ::prost::alloc::vec::Vec<Distance>,
+}
+/// The shortest recent round trip to a member.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Distance {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub microseconds: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
@@ -264,6 +285,9 @@ pub struct TransferRequest {
     /// The next leader.
     #[prost(uint64, tag = "4")]
     pub to: u64,
+    /// True if an operator has asked for this transfer, so that the next leader stays.
+    #[prost(bool, tag = "5")]
+    pub by_operator: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferReply {

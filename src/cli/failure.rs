@@ -21,6 +21,8 @@ pub enum Exit {
     /// A read timed out, or a write's outcome is unknown.
     Unknown = 6,
     Authentication = 7,
+    /// The directory of a single node was taken away while it ran.
+    DirectoryLost = 8,
     /// 128 and the number of the signal, as shells have it.
     Interrupted = 130,
     Terminated = 143,

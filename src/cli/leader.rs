@@ -21,7 +21,7 @@ pub struct Leader {
 enum LeaderAction {
     /// Transfer the leadership to another node. Writes wait for a few milliseconds
     Move {
-        /// The new leader, such as node-2 [default: the first node that is up to date]
+        /// The new leader, such as node-2 [default: the best other voter that is up to date]
         #[arg(value_name = "NAME", add = complete::members())]
         to: Option<String>,
     },

@@ -83,7 +83,7 @@ Example:
 
 Exit codes: 0 success, 1 error (also if the output cannot be written), 2 invalid usage, \
 3 key not found, 4 precondition failed, 5 no leader, 6 timed out or outcome unknown, \
-7 authentication failed or permission denied, 130 interrupted";
+7 authentication failed or permission denied, 8 a single node lost its directory, 130 interrupted";
 
 /// A replicated key-value store with leader election: one binary, JSON over HTTP, Raft
 /// underneath.

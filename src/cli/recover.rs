@@ -37,7 +37,7 @@ impl Recover {
             return Err(Failure::error(format!("{new} is in the old directory {old}"))
                 .hint("choose a new directory with --data-dir"));
         }
-        let survivors = stopped::read(&self.left, &temporary, &config).await?;
+        let mut survivors = stopped::read(&self.left, &temporary, &config).await?;
         for (dir, Survivor { name, ids, last, revision, .. }) in &survivors {
             let name = name.as_ref().map_or("an unknown node", |name| name.as_str());
             let cluster = ids.map_or_else(|| "unknown".to_owned(), |(cluster, _)| cluster.to_string());
@@ -47,6 +47,7 @@ impl Recover {
                 dir.display()
             ))?;
         }
+        stopped::complete(&mut survivors, &config)?;
         let Some((dir, newest)) = survivors.last() else { return Ok(()) };
         let votes = |id| {
             survivors.iter().any(|(_, it)| it.can_start && it.ids.is_some_and(|(_, member)| member == id))
@@ -60,8 +61,10 @@ impl Recover {
         }
         let lost: Vec<&str> =
             newest.voters.iter().filter(|(id, _)| !votes(*id)).map(|(_, name)| name.as_str()).collect();
+        let is_longest = survivors.iter().all(|(_, it)| it.last <= newest.last);
+        let best = if is_longest { "the longest log" } else { "the newest data without gaps" };
         output::line(format_args!(
-            "{} has the longest log. Writes that only {} had are lost: there may be some after revision {}. Writes that were never acknowledged may be kept",
+            "{} has {best}. Writes that only {} had are lost: there may be some after revision {}. Writes that were never acknowledged may be kept",
             dir.display(),
             if lost.is_empty() { "other nodes".to_owned() } else { lost.join(" and ") },
             newest.revision

@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Failure, dry_run, endpoints, etcd, logging, output, settings};
+use super::{Exit, Failure, dry_run, endpoints, etcd, logging, output, settings};
+use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, ElectionPolicy};
 use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_server::serve::OnlyDirectoryLost;
 
 /// The time for which a node may drain after its parent has ended. After that, the process exits immediately.
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
@@ -42,11 +44,17 @@ impl Serve {
     }
 
     /// Runs the node. Its log begins with these warnings.
-    pub fn start(self, warnings: Vec<String>) -> Result<(), Failure> {
+    pub fn start(self, mut warnings: Vec<String>) -> Result<(), Failure> {
         let mut written = self.settings;
         settings::complete(&mut written);
         let outdated = written.outdated();
         let (given, mut config) = written.resolve().map_err(Failure::usage)?;
+        if config.election != ElectionPolicy::Raft && config.leader_priority != DEFAULT_LEADER_PRIORITY {
+            let policy = config.election.as_str();
+            warnings.push(format!(
+                "LEADER_PRIORITY has no effect with ELECTION={policy}, where the names decide"
+            ));
+        }
         if self.check {
             warnings.iter().chain(&outdated).for_each(output::note);
             return dry_run::describe(&config);
@@ -75,7 +83,10 @@ impl Serve {
         let outcome = runtime.block_on(serving);
         runtime.shutdown_background();
         let outcome = outcome.map_err(|error| Failure::error(format!("this node stopped: {error}")))?;
-        outcome.map_err(|error| Failure::error(format!("{error:#}")))
+        outcome.map_err(|error| {
+            let exit = if error.is::<OnlyDirectoryLost>() { Exit::DirectoryLost } else { Exit::Error };
+            Failure::new(exit, format!("{error:#}"))
+        })
     }
 }
 

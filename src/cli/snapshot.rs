@@ -278,7 +278,8 @@ async fn save_stopped(dirs: &[PathBuf], path: &Path) -> Result<String, Failure> 
     // The disk of the backup needs room for the data anyway.
     let is_beside = target.is_file() && is_writable(directory_of(path));
     let temporary = if is_beside { directory_of(path).to_owned() } else { std::env::temp_dir() };
-    let nodes = stopped::read(dirs, &temporary, &config).await?;
+    let mut nodes = stopped::read(dirs, &temporary, &config).await?;
+    stopped::complete(&mut nodes, &config)?;
     let Some((dir, node)) = nodes.last() else { return Err(Failure::usage("--data-dir names no directory")) };
     write_to(target.file(), path, async |out| stopped::write_backup((dir, node), out, name).await).await?;
     target.finish().map_err(cannot("write to", name))?;

@@ -5,7 +5,7 @@ mod live;
 
 use std::collections::BTreeSet;
 
-use bellwether_client::{Client, Error, LogFormat, MemberStatus, NodeStatus};
+use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
 use super::endpoints::{self, Call, Endpoints};
 use super::{Exit, Failure, output, upgrade};
@@ -35,6 +35,7 @@ struct Row {
     /// Whether the node reports that it is ready, and otherwise why not.
     ready: Result<String, String>,
     log_format: Option<LogFormat>,
+    leader_reason: Option<LeaderReason>,
 }
 
 impl Status {
@@ -55,6 +56,11 @@ impl Status {
                 silent.iter().try_for_each(|member| output::line(silent_json(member)))?;
             }
             false => output::print(table(&rows, &silent, &unreachable))?,
+        }
+        for row in rows.iter().filter(|_| !self.json) {
+            if let Some(reason) = &row.leader_reason {
+                output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
+            }
         }
         // A node that is behind may not know the newest format yet.
         let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
@@ -93,7 +99,11 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
                 let ready = client.readiness_of(&endpoint).await;
                 let ready = ready.unwrap_or_else(|error| Err(error.to_string()));
                 let log_format = client.log_format_of(&endpoint).await.ok().flatten();
-                rows.push(Row { endpoint, status, ready, log_format });
+                let leader_reason = match status.leads() {
+                    true => client.leader_reason_of(&endpoint).await.ok().flatten(),
+                    false => None,
+                };
+                rows.push(Row { endpoint, status, ready, log_format, leader_reason });
             }
             Err(Error::Unreachable { why }) => unreachable.push((endpoint, why)),
             Err(error) => unreachable.push((endpoint, error.to_string())),
@@ -147,6 +157,8 @@ impl Row {
             "term": self.status.term,
             "leaderId": self.status.leader_id,
             "leaderUrl": self.status.leader_url,
+            "leaderReason": self.leader_reason.as_ref().map(|reason| &reason.name),
+            "leadsBecause": self.leader_reason.as_ref().map(|reason| &reason.because),
             "revision": self.status.revision,
             "lagEntries": self.lag(),
             "totalKeys": self.status.total_keys,
@@ -265,7 +277,13 @@ mod tests {
             members: vec![member("node-1"), member("node-2")],
             idempotency_keys: true,
         };
-        let rows = [Row { endpoint: "http://a:1".into(), status, ready: Ok("ok".into()), log_format: None }];
+        let rows = [Row {
+            endpoint: "http://a:1".into(),
+            status,
+            ready: Ok("ok".into()),
+            log_format: None,
+            leader_reason: None,
+        }];
         let unreachable = [("http://b:1".to_owned(), "timed out: http://b:1".to_owned())];
         assert_eq!(
             table(&rows, &silent(&rows), &unreachable),

@@ -40,6 +40,25 @@ pub async fn read<'a>(
     Ok(nodes)
 }
 
+/// Gives the best node the last writes of a node that has lost its table, but has a longer log.
+pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), Failure> {
+    let Some(((dir, best), others)) = nodes.split_last_mut() else { return Ok(()) };
+    // Without an identity, equal entry ids would prove nothing, because the log may be from another cluster.
+    let same_cluster = others.iter().filter(|(_, it)| it.ids.is_some() && best.ids.is_some());
+    let longest = same_cluster.filter(|(_, it)| it.last > best.last).max_by_key(|(_, it)| it.last);
+    let Some((other, longest)) = longest else { return Ok(()) };
+
+    best.continue_with(longest, config).map_err(cannot("read", other))?;
+    let (dir, other) = (dir.display(), other.display());
+    match best.last == longest.last {
+        true => output::note(format_args!("{dir} is completed with the later entries in the log of {other}")),
+        false => output::note(format_args!(
+            "the log of {other} has later entries, which are left out because they do not continue the data of {dir}"
+        )),
+    }
+    Ok(())
+}
+
 /// Writes a backup of a node's data. `name` is the file's name in errors.
 pub async fn write_backup(
     (dir, node): (&Path, &Survivor),

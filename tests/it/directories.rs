@@ -209,6 +209,7 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         let saved = bellwether(&["snapshot", "save", text(&backup), "--data-dir", text(&dir)]);
         assert!(saved.status.success() && told(&saved).contains("may be missing"), "{missing:?}: {saved:?}");
         assert_eq!(told(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
+        assert_eq!(told(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
         let status = told(&bellwether(&["snapshot", "status", text(&backup)]));
         let keys: usize = status.split(' ').nth(1).and_then(|keys| keys.parse().ok()).expect(&status);
         assert!(
@@ -230,6 +231,23 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         expect_keys(&new, keys, &format!("{missing:?}")).await;
         assert_eq!(left.changes(&Files::read(&dir)), [""; 0], "{missing:?}");
     }
+}
+
+/// The older files stand for a member that was behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sound_directory_is_completed_with_a_longer_log_that_has_lost_its_table() {
+    let (_cluster, files, older) = ended_node(End::Stopped, &[("SNAPSHOT_EVERY_ENTRIES", "8")]).await;
+    let place = tempfile::tempdir().expect("a directory");
+    let [sound, longer, backup] = ["sound", "longer", "backup.db"].map(|name| place.path().join(name));
+    let mishaps = ["log/00000001.seg", "state.redb"].map(|path| (path.to_owned(), Loss::Missing));
+    older.write(&sound);
+    files.after(&mishaps, &Files::default()).write(&longer);
+
+    let dirs = ["--data-dir", text(&longer), "--data-dir", text(&sound)];
+    let saved = bellwether(&[&["snapshot", "save", text(&backup)], &dirs[..]].concat());
+    assert!(saved.status.success() && told(&saved).contains("is completed with"), "{saved:?}");
+    let status = told(&bellwether(&["snapshot", "status", text(&backup)]));
+    assert!(status.contains(&format!(": {KEYS} keys")), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::put_back::keep_copy;
+use crate::support::repository::read;
 use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
 
 /// Applies `mishap` to the directory of a single node, which must then stop. `mishap` also gets an older copy.
@@ -24,7 +25,9 @@ async fn stops_after(mishap: impl FnOnce(&Path, &Path)) -> Cluster {
     cluster.pause(0);
     mishap(&cluster.data_dir(0), &copy);
     cluster.resume(0);
-    assert_eq!(cluster.wait_exit(0).await, Some(1), "{}", cluster.log(0));
+    let code = cluster.wait_exit(0).await.expect("an exit code");
+    let no_restart = format!("\nRestartPreventExitStatus={code}\n");
+    assert!(read("packaging/bellwether.service").contains(&no_restart), "{code}: {}", cluster.log(0));
     assert!(!cluster.told(0, "panicked"), "{}", cluster.log(0));
     cluster
 }
@@ -56,8 +59,8 @@ async fn a_directory_that_was_moved_has_everything_when_it_is_put_back() {
     fs::remove_dir_all(&dir).expect("removed");
     fs::rename(dir.with_extension("moved"), &dir).expect("moved");
     cluster.start(0).await;
-    let read = cluster.send_until(0, Request::get("/key/a?consistency=linearizable"), 200).await;
-    assert_eq!(read.json()["value"], 2);
+    let reply = cluster.send_until(0, Request::get("/key/a?consistency=linearizable"), 200).await;
+    assert_eq!(reply.json()["value"], 2);
 }
 
 /// `cp` writes into the files that are there, so each name still leads to the file that the node has open.

@@ -51,6 +51,7 @@ mod openapi;
 mod other_histories;
 mod overload;
 mod page;
+mod placement;
 mod policies;
 mod promises;
 mod put_back;

@@ -1,4 +1,4 @@
-"""Clusters of Bellwether and of etcd on three hosts. Both are used through etcd's JSON gateway."""
+"""Clusters of Bellwether and of etcd on several hosts. Both are used through etcd's JSON gateway."""
 
 import base64
 import http.client
@@ -52,11 +52,11 @@ class Client:
 
 
 class Cluster:
-    def __init__(self, round_trip_ms, *flags):
-        self.hosts, self.flags = Hosts(round_trip_ms), flags
+    def __init__(self, round_trips_ms, *flags):
+        self.hosts, self.flags = Hosts(round_trips_ms), flags
         self.directory = Path(tempfile.mkdtemp(prefix="bellwether-network-"))
         self.prepare()
-        self.processes = [self.spawn(i) for i in range(3)]
+        self.processes = [self.spawn(i) for i in self.hosts.all]
 
     def __enter__(self):
         return self
@@ -83,7 +83,7 @@ class Cluster:
         return Client(self.hosts.near(i), self.port, timeout)
 
     def statuses(self):
-        return [self.client(i).call("/v3/maintenance/status", {}) or {} for i in range(3)]
+        return [self.client(i).call("/v3/maintenance/status", {}) or {} for i in self.hosts.all]
 
     def terms(self):
         return [status.get("raftTerm") for status in self.statuses()]
@@ -96,7 +96,7 @@ class Cluster:
             ids = [status.get("header", {}).get("member_id") for status in statuses]
             named = {status.get("leader", "none") for status in statuses}
             agreed = len(named) == 1 and named <= set(ids)
-            return agreed and all(self.client(i, 3).put() for i in range(3)) and [ids.index(*named)]
+            return agreed and all(self.client(i, 3).put() for i in self.hosts.all) and [ids.index(*named)]
 
         return until(leader, 90, f"{self.name} settles")[0]
 
@@ -107,13 +107,13 @@ class Bellwether(Cluster):
     name, port = "Bellwether", 4000
 
     def prepare(self):
-        hosts = [f"--host={self.hosts.far(i)}" for i in range(3)]
+        hosts = [f"--host={self.hosts.far(i)}" for i in self.hosts.all]
         subprocess.run([os.environ["BELLWETHER"], "certs", *hosts], cwd=self.directory, check=True, capture_output=True)
         (self.directory / "secret").write_text(os.urandom(20).hex())
         (self.directory / "secret").chmod(0o600)
 
     def command(self, i):
-        urls = [f"http://{self.hosts.far(j)}:{self.port}" for j in range(3)]
+        urls = [f"http://{self.hosts.far(j)}:{self.port}" for j in self.hosts.all]
         name = f"node-{i + 1}"
         return [
             os.environ["BELLWETHER"],
@@ -147,7 +147,7 @@ class Etcd(Cluster):
     name, port = "etcd", 2379
 
     def command(self, i):
-        urls = [f"http://{self.hosts.far(j)}:2380" for j in range(3)]
+        urls = [f"http://{self.hosts.far(j)}:2380" for j in self.hosts.all]
         return [
             os.environ["ETCD"],
             f"--name=node-{i + 1}",

@@ -1,4 +1,4 @@
-"""Three hosts in network namespaces, and the network between them.
+"""Hosts in network namespaces, and the network between them.
 
 Each host has a TUN device. A relay process moves the packets between these devices, and delays or drops them, so the
 kernel's own TCP meets the round trip. The test reaches each host over a second link without delay.
@@ -24,7 +24,7 @@ def run(*command):
     subprocess.run([str(word) for word in command], check=True)
 
 
-def relay(devices, one_way, jitter, largest):
+def relay(devices, round_trips_ms, jitter, largest):
     """Packets of one direction keep their order, as they do in the queue of a router."""
     queue, last, order, rng = [], {}, itertools.count(), random.Random(1)
     while True:
@@ -36,6 +36,7 @@ def relay(devices, one_way, jitter, largest):
                 continue
             if len(packet) > min(largest[source], largest[target]):
                 continue
+            one_way = round_trips_ms[source][target] / 2000
             due = time.monotonic() + one_way * (1 + rng.uniform(-jitter.value, jitter.value))
             last[source, target] = due = max(due, last.get((source, target), 0))
             heapq.heappush(queue, (due, next(order), target, packet))
@@ -45,13 +46,16 @@ def relay(devices, one_way, jitter, largest):
 
 
 class Hosts:
-    def __init__(self, round_trip_ms):
-        self.number = next(numbers)
+    def __init__(self, round_trips_ms):
+        """Takes the round trip for each pair of hosts, or one number for three hosts."""
+        if isinstance(round_trips_ms, int):
+            round_trips_ms = [[round_trips_ms] * 3] * 3
+        self.number, self.all = next(numbers), range(len(round_trips_ms))
         self.jitter = multiprocessing.RawValue("d", 0)
-        self.largest = multiprocessing.RawArray("i", [MTU] * 3)
-        self.holders = [subprocess.Popen(["unshare", "--net", "sleep", "infinity"]) for _ in range(3)]
-        self.devices = [self.connect(i) for i in range(3)]
-        arguments = (self.devices, round_trip_ms / 2000, self.jitter, self.largest)
+        self.largest = multiprocessing.RawArray("i", [MTU for _ in self.all])
+        self.holders = [subprocess.Popen(["unshare", "--net", "sleep", "infinity"]) for _ in self.all]
+        self.devices = [self.connect(i) for i in self.all]
+        arguments = (self.devices, round_trips_ms, self.jitter, self.largest)
         self.relay = multiprocessing.get_context("fork").Process(target=relay, args=arguments, daemon=True)
         self.relay.start()
 
@@ -88,7 +92,7 @@ class Hosts:
         self.largest[i] = size
 
     def limit(self, bytes_per_second):
-        for i in range(3):
+        for i in self.all:
             limits = ["rate", f"{bytes_per_second * 8:.0f}bit", "burst", "64kb", "latency", "400ms"]
             run(*self.inside(i), "tc", "qdisc", "replace", "dev", "wan", "root", "tbf", *limits)
 

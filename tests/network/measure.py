@@ -1,4 +1,4 @@
-"""Measures failover, latency, stability and the replacement of a member at several round trips."""
+"""Measures failover, latency, stability, the leader's place and the replacement of a member at several round trips."""
 
 import argparse
 import contextlib
@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from clusters import Bellwether, Etcd, until
 from hosts import MTU
+from placement import jitter, placement
 
 CLIENTS = 16
 missed = []
@@ -156,17 +157,23 @@ def black_hole(arguments, round_trip_ms):
 
 
 def main():
-    steps = {"failover": failover, "latency": latency, "wipe": wipe, "black-hole": black_hole, "stability": None}
+    steps = {"failover": failover, "latency": latency, "wipe": wipe, "black-hole": black_hole}
+    # These have their own round trips.
+    whole_steps = {
+        "stability": stability,
+        "placement": lambda _: placement(report),
+        "jitter": lambda arguments: jitter(report, 2 * arguments.seconds),
+    }
     parser = argparse.ArgumentParser(prog="tests/network/run", description=__doc__)
-    parser.add_argument("--steps", nargs="+", choices=steps, default=list(steps))
+    parser.add_argument("--steps", nargs="+", choices=steps | whole_steps, default=[*steps, *whole_steps])
     parser.add_argument("--round-trips", nargs="+", type=int, default=[1, 40, 150, 300], metavar="MS")
-    parser.add_argument("--seconds", type=int, default=300, help="the duration of the step stability")
+    parser.add_argument("--seconds", type=int, default=300, help="the time of the step stability, and half of jitter")
     parser.add_argument("--megabytes", type=int, default=150, help="the data of the step wipe")
     parser.add_argument("--rate", type=float, default=2.5, help="the bandwidth of the step wipe, in MB/s")
     arguments = parser.parse_args()
     for step in arguments.steps:
-        if step == "stability":
-            stability(arguments)
+        if step in whole_steps:
+            whole_steps[step](arguments)
             continue
         for round_trip_ms in arguments.round_trips:
             steps[step](arguments, round_trip_ms)

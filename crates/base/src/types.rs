@@ -158,6 +158,9 @@ impl ElectionPolicy {
     }
 }
 
+/// The `LEADER_PRIORITY` of a node that sets none, or whose version has no such setting.
+pub const DEFAULT_LEADER_PRIORITY: u32 = 1;
+
 /// The freshness that a read asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {

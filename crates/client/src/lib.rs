@@ -38,7 +38,7 @@ pub use key::{InvalidKey, Key, KeyRange, encode_key};
 pub use kv::{Count, Deleted, History, KeyVersion, Listing, Page, Pages};
 pub use lease::{Lease, LeaseId, LeaseStatus};
 pub use options::{Ack, Condition, ReadOptions, Ttl, WriteOptions};
-pub use reply::{Entry, MemberStatus, NodeStatus, Written};
+pub use reply::{Entry, LeaderReason, MemberStatus, NodeStatus, Written};
 pub use revert::{Difference, Moment, Revert, RevertAction};
 pub use rows::{Change, KeyValue};
 pub use tls::Tls;

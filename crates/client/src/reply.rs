@@ -85,6 +85,18 @@ pub struct MemberStatus {
     pub url: String,
 }
 
+/// Why a node is the leader.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaderReason {
+    /// A name for programs, such as `priority` or `election`.
+    #[serde(rename = "leaderReason")]
+    pub name: String,
+    /// The words after "node-1 leads because".
+    #[serde(rename = "leadsBecause")]
+    pub because: String,
+}
+
 impl NodeStatus {
     pub fn leads(&self) -> bool {
         self.role == "leader"

@@ -7,7 +7,7 @@ use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{self, NodeStatus};
 use crate::requests::{Repeat, Write};
 use crate::target::Target;
-use crate::{Client, Error};
+use crate::{Client, Error, LeaderReason};
 
 /// The first format of the log that has idempotency keys.
 const WITH_IDEMPOTENCY: u32 = 5;
@@ -35,6 +35,8 @@ pub(crate) struct WholeStatus {
     pub node: NodeStatus,
     #[serde(default)]
     pub log_format: Option<LogFormat>,
+    #[serde(flatten)]
+    pub leader_reason: Option<LeaderReason>,
 }
 
 impl WholeStatus {
@@ -53,6 +55,11 @@ impl Client {
     /// Returns `None` if the node at `endpoint` has no cluster yet, or runs a version that does not say.
     pub async fn log_format_of(&self, endpoint: &str) -> Result<Option<LogFormat>, Error> {
         Ok(self.whole_status_of(endpoint).await?.log_format)
+    }
+
+    /// Returns `None` if the node at `endpoint` does not lead, or runs a version that does not say why.
+    pub async fn leader_reason_of(&self, endpoint: &str) -> Result<Option<LeaderReason>, Error> {
+        Ok(self.whole_status_of(endpoint).await?.leader_reason)
     }
 
     /// The log formats as the leader sees them.

@@ -81,6 +81,10 @@ pub struct Config {
     pub advertise_url: Option<String>,
     /// `ELECTION`
     pub election: ElectionPolicy,
+    /// `LEADER_PRIORITY`
+    pub leader_priority: u32,
+    /// `LEADER_PLACEMENT`: true if this node hands over to a voter that is clearly nearer to a majority.
+    pub leader_placement: bool,
     /// `ACK`: the default acknowledgement, for requests that do not choose one.
     pub ack: Ack,
     /// `HEARTBEAT_MS`

@@ -1,9 +1,10 @@
-//! Hands the leadership to another voter: before a stop, because of an alarm, or because an operator
-//! asks for it. Clients notice a short pause, and no write is lost.
+//! Hands the leadership to another voter: before a stop, because of an alarm, because another voter
+//! is placed better, or because an operator asks for it. Clients notice a short pause, and no write is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
@@ -11,7 +12,7 @@ use crate::writes::Writes;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::{MemberId, MemberName};
 use bellwether_raft::Consensus;
-use bellwether_raft::election::Leadership;
+use bellwether_raft::election::{Advantage, Leadership};
 use bellwether_raft::view::MemberView;
 
 /// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
@@ -23,6 +24,13 @@ const ONE_HAND_OVER: Duration = Duration::from_millis(1200);
 const POLL: Duration = Duration::from_millis(2);
 /// How often a leader in alarm looks for a member that can take over.
 const GIVE_WAY: Duration = Duration::from_millis(500);
+
+/// Who wants another leader. An operator's choice stands, whereas the cluster may later find a better one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mover {
+    Operator,
+    Cluster,
+}
 
 pub struct LeaderTransfer {
     pub consensus: Consensus,
@@ -37,6 +45,16 @@ impl LeaderTransfer {
             ticks.tick().await;
             if health.is_in_alarm() && !health.is_draining() {
                 self.give_up("because of the alarm").await;
+            }
+        }
+    }
+
+    /// Carries out the moves that the election decides on.
+    pub async fn make_moves(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
+        while let Some((to, advantage)) = moves.recv().await {
+            if let Err(error) = self.hand_to(to, &advantage.to_string(), Mover::Cluster).await {
+                let view = self.consensus.view();
+                tracing::info!("cannot hand over to {}: {error}", view.name_of(to));
             }
         }
     }
@@ -57,22 +75,29 @@ impl LeaderTransfer {
                 tokio::time::sleep(POLL * 5).await;
                 continue;
             };
-            self.transfer(to, why).await;
+            self.transfer(to, why, Mover::Cluster).await;
         }
         if self.leads() {
             tracing::warn!("no other voter could take over {why}");
         }
     }
 
-    /// Hands the leadership to `to`, or to the first voter that answers. Returns the new leader.
-    pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
+    /// Hands the leadership to `to`, or to the best other voter. Returns the new leader.
+    pub async fn move_leader(
+        &self,
+        to: Option<MemberId>,
+        mover: Mover,
+        timeout: Duration,
+    ) -> Result<MemberName> {
         if !self.leads() {
             return Err(not_leader(&self.consensus));
         }
         let deadline = Instant::now() + timeout;
         let to = self.choose(to)?;
-        if to != self.consensus.me() {
-            self.hand_to(to).await?;
+        if to == self.consensus.me() {
+            self.consensus.transfer(to, mover == Mover::Operator).await;
+        } else {
+            self.hand_to(to, "as requested", mover).await?;
         }
         soon(deadline, || self.consensus.view().leader.is_some()).await;
         let view = self.consensus.view();
@@ -97,7 +122,9 @@ impl LeaderTransfer {
         let stays =
             |member: &&MemberView| !member.draining && member.answered_within(lease) && member.id != me;
         let Some(asked) = asked else {
-            return view.voters().find(stays).map(|voter| voter.id).ok_or_else(|| not_now("no other voter"));
+            // A voter that is far behind may still catch up while the writes pause.
+            let best = self.consensus.best_heir().or_else(|| view.voters().find(stays).map(|voter| voter.id));
+            return best.ok_or_else(|| not_now("no other voter"));
         };
         let voter = view.voters().find(|voter| voter.id == asked);
         let voter = voter.ok_or_else(|| Error::Invalid("only a voter can lead".to_owned()))?;
@@ -106,7 +133,7 @@ impl LeaderTransfer {
 
     /// Hands the leadership to `to`. First `to` must answer: a frozen node would take the
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
-    async fn hand_to(&self, to: MemberId) -> Result<()> {
+    async fn hand_to(&self, to: MemberId, why: &str, mover: Mover) -> Result<()> {
         let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
@@ -120,7 +147,7 @@ impl LeaderTransfer {
         if !soon(Instant::now() + prompt, has_everything).await {
             return Err(missing());
         }
-        self.transfer(to, "as requested").await;
+        self.transfer(to, why, mover).await;
         Ok(())
     }
 
@@ -128,11 +155,11 @@ impl LeaderTransfer {
         self.consensus.leadership() == Leadership::Confirmed
     }
 
-    async fn transfer(&self, to: MemberId, why: &str) {
+    async fn transfer(&self, to: MemberId, why: &str, mover: Mover) {
         let view = self.consensus.view();
         let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
-        self.consensus.transfer(to).await;
+        self.consensus.transfer(to, mover == Mover::Operator).await;
         soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;
     }
 }

@@ -257,6 +257,13 @@ impl Node {
         loss.or_else(|| log.failure().map(failed)).or_else(damage).or_else(|| store.failure().map(failed))
     }
 
+    /// Whether this node was the only voter, and its directory was taken away or overwritten while it ran. Another
+    /// start would then found an empty cluster, or serve older data.
+    pub fn has_lost_the_only_directory(&self) -> bool {
+        let is_alone = self.shared.running.get().is_some_and(|running| running.consensus.view().alone);
+        is_alone && self.shared.directory.loss().is_some()
+    }
+
     /// Returns when this node has found damage in its table. The caller should then drain it, stop it,
     /// [close](Node::close) it and open the directory again.
     pub async fn until_damaged(&self) {
@@ -367,6 +374,8 @@ impl Node {
         let comparer = self.compare_states(&registration, clocks, tasks);
         tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
         tasks.spawn(leader_transfer.clone().give_way(health.clone()));
+        let (moves, planned_moves) = tokio::sync::mpsc::channel(1);
+        tasks.spawn(leader_transfer.clone().make_moves(planned_moves));
         tasks.spawn(gatherer.run(writes.clone()));
         tasks.spawn(confirmer);
 
@@ -382,7 +391,7 @@ impl Node {
 
         // These are the tasks that send to members without being asked.
         tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
-        tasks.spawn(registration.after_check(election::drive(consensus.clone(), metrics.clone())));
+        tasks.spawn(registration.after_check(election::drive(consensus.clone(), metrics.clone(), moves)));
 
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
@@ -444,6 +453,8 @@ impl Node {
             name: config.name.clone(),
             timing: local.timing(),
             policy: config.election,
+            priority: config.leader_priority,
+            moves_by_distance: config.leader_placement,
             early_election: config.early_election,
             snapshot_every: config.snapshot_every_entries,
             log_keep: config.log_keep_entries,

@@ -222,7 +222,10 @@ async fn handle_question(admitted: Arc<Admitted>, question: pb::Question) -> Opt
         link.receive.deliver(Lane::Control).await?;
     }
     let answer = match question.question {
-        Some(Question::Ping(_)) => Answer::Pong(pb::Done {}),
+        Some(Question::Ping(ping)) => {
+            running.consensus.note_ping(admitted.from, ping);
+            Answer::Pong(pb::Done {})
+        }
         Some(Question::Heartbeat(message)) => match running.consensus.server().heartbeat(message).await {
             Ok(reply) => Answer::Heartbeat(reply),
             Err(status) => Answer::Failed(status.message().to_owned()),

@@ -12,6 +12,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use bellwether_base::proto::peer::Ping;
+
 use super::Consensus;
 use super::election::Condition;
 use super::network::pool::{Lane, Peer};
@@ -82,5 +84,6 @@ async fn probe(peer: Arc<Peer>) -> Arrives {
 
 async fn ping(peer: &Peer, lane: Lane, padding_bytes: usize) -> bool {
     let Ok(connection) = peer.connection(lane).await else { return false };
-    connection.ping(padding_bytes, peer.timing()).await.is_ok()
+    let ping = Ping { padding: vec![0; padding_bytes].into(), candidacy: None };
+    connection.ping(ping, peer.timing()).await.is_ok()
 }

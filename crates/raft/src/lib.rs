@@ -387,11 +387,6 @@ impl Consensus {
         let _ = self.inner.raft.trigger().elect(true).await;
     }
 
-    /// Asks `to` to take over.
-    pub async fn transfer(&self, to: MemberId) {
-        let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
-    }
-
     // ---- membership
 
     /// The membership, in the form of the peer protocol.

@@ -32,6 +32,10 @@ pub struct Options {
     /// The times before any round trip is measured.
     pub timing: Timing,
     pub policy: ElectionPolicy,
+    /// `LEADER_PRIORITY`
+    pub priority: u32,
+    /// True if this node hands over to a voter that is clearly nearer to a majority.
+    pub moves_by_distance: bool,
     /// True if this node does not wait for a leader whose process has ended.
     pub early_election: bool,
     pub snapshot_every: u64,

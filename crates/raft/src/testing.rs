@@ -49,6 +49,8 @@ pub fn options() -> Options {
             round_trip: Duration::ZERO,
         },
         policy: ElectionPolicy::Raft,
+        priority: 1,
+        moves_by_distance: true,
         early_election: true,
         snapshot_every: 1000,
         log_keep: 1000,

@@ -34,6 +34,10 @@ const MIN_BYTES_PER_SECOND: f64 = 125_000.0;
 /// The number of pings whose median is the round trip. One or two slow answers, such as those of a process
 /// that was paused, then have no effect.
 const SAMPLES: usize = 5;
+/// The number of pings whose shortest time is the distance. Jitter and busy processors only ever add time.
+const DISTANCE_SAMPLES: usize = 10;
+/// Above this traffic between two pings, this node may have filled the queues of a thin link by itself.
+pub(super) const QUIET_LINK_BYTES: u64 = 16 * 1024;
 
 /// The measured round trips to the other members.
 pub struct Distances {
@@ -48,6 +52,15 @@ struct Distance {
     samples: VecDeque<Duration>,
     /// The median of `samples`.
     round_trip: Option<Duration>,
+    /// The times that count for the distance, the oldest first. They outlast an outage of the member.
+    quiet_samples: VecDeque<Duration>,
+}
+
+impl Distance {
+    /// `None` until there are enough pings that one of them has met no delay.
+    fn shortest(&self) -> Option<Duration> {
+        self.quiet_samples.iter().min().copied().filter(|_| self.quiet_samples.len() >= SAMPLES)
+    }
 }
 
 impl Distances {
@@ -76,6 +89,29 @@ impl Distances {
         let mut sorted: Vec<Duration> = samples.iter().copied().collect();
         sorted.sort();
         *round_trip = sorted.get(sorted.len().saturating_sub(1) / 2).copied();
+    }
+
+    /// Notes the time of a ping for the distance. A ping on a busy link can only shorten that, because otherwise load
+    /// would make each leader look far away, and drive the leadership from node to node.
+    pub(super) fn note_distance(&self, member: MemberId, sample: Duration, is_busy: bool) {
+        let mut members = self.members.lock();
+        let Some(Distance { quiet_samples: samples, .. }) = members.get_mut(&member) else { return };
+        let shortest = samples.iter().min().copied().filter(|_| is_busy);
+        samples.push_back(shortest.map_or(sample, |shortest| shortest.min(sample)));
+        if samples.len() > DISTANCE_SAMPLES {
+            samples.pop_front();
+        }
+    }
+
+    /// The distance to a member: its shortest recent round trip.
+    pub(super) fn shortest(&self, member: MemberId) -> Option<Duration> {
+        self.members.lock().get(&member)?.shortest()
+    }
+
+    pub(super) fn to_answering_voters(&self) -> Vec<(MemberId, Duration)> {
+        let members = self.members.lock();
+        let answering = members.iter().filter(|(_, it)| it.votes && it.round_trip.is_some());
+        answering.filter_map(|(id, it)| Some((*id, it.shortest()?))).collect()
     }
 
     pub fn round_trip(&self, member: MemberId) -> Option<Duration> {
@@ -268,5 +304,18 @@ pub(super) mod tests {
         assert_eq!(distances.farthest(), Some(ms(800)));
         distances.note(voter, None);
         assert_eq!((distances.farthest(), distances.timing().lease()), (None, ms(350)));
+    }
+
+    #[test]
+    fn the_distance_is_the_shortest_ping_and_grows_only_on_a_quiet_link() {
+        let (distances, voter) = (Distances::new(DEFAULTS), MemberId(2));
+        distances.set_members([(voter, true)].into_iter());
+        let after = |pings, time, is_busy| {
+            (0..pings).for_each(|_| distances.note_distance(voter, ms(time), is_busy));
+            distances.shortest(voter)
+        };
+        assert_eq!([after(4, 20, false), after(1, 24, false)], [None, Some(ms(20))]);
+        assert_eq!([after(100, 300, true), after(1, 15, true)], [Some(ms(20)), Some(ms(15))]);
+        assert_eq!([after(9, 80, false), after(1, 80, false)], [Some(ms(15)), Some(ms(80))]);
     }
 }

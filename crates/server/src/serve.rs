@@ -276,7 +276,7 @@ async fn run_once(
     let mut running = pin!(node.run());
     let end = tokio::select! { biased;
         () = node.until_damaged() => End::StartAfresh,
-        exit = &mut running => return ended(exit, End::StartAfresh),
+        exit = &mut running => return ended(node, exit, End::StartAfresh),
         served = &mut serving => return Err(served.err().map_or_else(|| anyhow::anyhow!("the server ended"), Into::into)),
         () = stop => {
             tracing::info!("Stopping: draining requests");
@@ -298,7 +298,7 @@ async fn run_once(
         }
     };
     tokio::select! { biased;
-        exit = &mut running => return ended(exit, end),
+        exit = &mut running => return ended(node, exit, end),
         drained = draining => drained?,
     }
     node.stop().await;
@@ -309,10 +309,16 @@ async fn run_once(
     Ok(end)
 }
 
+/// The error of a single node whose directory is gone. No supervisor should start it again by itself.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct OnlyDirectoryLost(String);
+
 /// `wanted` is the end for a node that could start again. A node that was told to stop does not.
-fn ended(exit: Exit, wanted: End) -> anyhow::Result<End> {
+fn ended(node: &Node, exit: Exit, wanted: End) -> anyhow::Result<End> {
     match exit {
         Exit::StartAfresh => Ok(wanted),
+        Exit::Failed(why) if node.has_lost_the_only_directory() => Err(OnlyDirectoryLost(why).into()),
         Exit::Failed(why) => Err(anyhow::anyhow!(why)),
     }
 }

@@ -26,6 +26,7 @@ use crate::lab::Lab;
 use crate::liveness;
 use crate::operator;
 use crate::panics;
+use crate::placement;
 use crate::plan::{Plan, Removals};
 use crate::tally::{Counts, Tally};
 use crate::trace::{self, Fingerprint, Listening};
@@ -191,6 +192,7 @@ fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
             failures.borrow_mut().push(why);
         }
     }
+    failures.borrow_mut().extend(placement::verdict(plan, &trace::leaders().first_seen));
     if workload.acknowledged() == 0 {
         failures.borrow_mut().push("no write was ever acknowledged".to_owned());
     }

@@ -4,6 +4,7 @@
 //!   [`cluster`] of machines.
 //! - [`harm`] is what happens to data directories behind the back of their nodes.
 //! - The [`environment`] is its network and its disks, and [`liveness`] bounds the time until a majority commits.
+//! - [`placement`] checks where the leadership comes to rest.
 //! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`judge`]
 //!   observes the nodes.
 //! - The permissions of [`guests`] come and go, and the [`operator`] adds and removes members.
@@ -35,6 +36,7 @@ pub mod liveness;
 mod machine;
 mod operator;
 mod panics;
+pub mod placement;
 pub mod plan;
 pub mod tally;
 pub mod trace;

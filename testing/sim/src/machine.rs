@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bellwether_base::env::fake_disk::{DiskStats, FakeDisk};
 use bellwether_base::env::{Security, Threads, Workers, World};
+use bellwether_base::types::DEFAULT_LEADER_PRIORITY;
 use bellwether_node::config::{Config, Settings};
 use clap::Parser;
 use tokio::sync::Notify;
@@ -69,6 +70,8 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("port", PORT.to_string()),
         ("peers", peers.join(",")),
         ("election", plan.election.to_owned()),
+        ("leader-priority", plan.priorities.get(node).unwrap_or(&DEFAULT_LEADER_PRIORITY).to_string()),
+        ("leader-placement", (!plan.ignores_distance).to_string()),
         ("log-segment-bytes", LOG_SEGMENT_BYTES.to_string()),
         ("snapshot-every-entries", SNAPSHOT_EVERY_ENTRIES.to_string()),
         ("log-keep-entries", LOG_KEEP_ENTRIES.to_string()),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
+use bellwether_sim::placement;
 use bellwether_sim::plan::{self, Founding, Plan};
 use clap::{Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -45,6 +46,8 @@ enum Scenario {
     LyingDisks,
     /// A calm cluster that loses its leader, and must replace it in time
     Outage,
+    /// Priorities, distances and a few faults, after which the leadership must settle in a good place
+    Placement,
     /// A disturbed first start
     Founding {
         #[arg(long, value_enum)]
@@ -80,6 +83,7 @@ impl Scenario {
             Scenario::Campaign | Scenario::Bugs => plan::campaign(seed, length),
             Scenario::LyingDisks => plan::lying_campaign(seed, length),
             Scenario::Outage => plan::outage(seed),
+            Scenario::Placement => placement::plan(seed),
             Scenario::Founding { kind } => plan::founding(seed, kind),
             Scenario::PowerCut { node, after, wipe } => plan::founding_power_cut(seed, node, after, wipe),
             Scenario::Drill { bug, sound } => drills::plan(seed, bug, sound),

@@ -12,6 +12,7 @@ use crate::cluster::MAX_AGONY;
 use crate::environment::{ANY_NETWORK_MS, Environment};
 use crate::harm::{Files, When};
 use crate::liveness::Commits;
+use crate::placement::draw_priorities;
 use crate::world::SyncTimes;
 
 /// The election policies that the plans draw from, the default first.
@@ -20,16 +21,16 @@ const POLICIES: [&str; 3] = ["raft", "lowest-id", "highest-id"];
 /// The number of nodes in plans that disturb the founding at exact steps. Other plans draw the number.
 pub const NODES: usize = 3;
 /// The possible numbers of nodes in a cluster.
-const SIZES: [usize; 3] = [3, 3, 5];
+pub(crate) const SIZES: [usize; 3] = [3, 3, 5];
 /// The number of nodes that join some clusters of three.
 const LATE_NODES: usize = 2;
 
 /// Separates the random numbers of the plan from all others with the same seed.
 const PLAN_SALT: u64 = 0x000f_a017;
 /// The time without faults at the start of a campaign, because other plans disturb the founding.
-const QUIET_START: Duration = Duration::from_millis(2500);
+pub(crate) const QUIET_START: Duration = Duration::from_millis(2500);
 /// The round trips that the founding takes in addition: five questions on new connections, and an election.
-const FOUNDING_ROUND_TRIPS: u32 = 25;
+pub(crate) const FOUNDING_ROUND_TRIPS: u32 = 25;
 /// The time that clients give a server: an election, and a little more.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
 /// The time between the last healing and a whole cluster. A wiped node is filled and promoted in this time,
@@ -160,6 +161,12 @@ pub struct Plan {
     /// True if each node that joins loses its power before it is filled, and starts again.
     pub interrupts_joins: bool,
     pub election: &'static str,
+    /// The `LEADER_PRIORITY` of each node. Empty: all have the default.
+    pub priorities: Vec<u32>,
+    /// True if `LEADER_PLACEMENT` is off.
+    pub ignores_distance: bool,
+    /// From this time until the end, the leader stays, and no voter is clearly better.
+    pub settled_from: Option<Duration>,
     pub clients: u32,
     /// The number of clients that follow every change and sometimes compact the history.
     pub watchers: u32,
@@ -223,7 +230,7 @@ impl Plan {
     }
 
     /// A plan without nodes and faults, on the network that belongs to the seed.
-    fn on_any_network(seed: u64) -> Self {
+    pub(crate) fn on_any_network(seed: u64) -> Self {
         let environment = Environment::draw(seed, ANY_NETWORK_MS);
         Plan {
             seed,
@@ -235,7 +242,7 @@ impl Plan {
     }
 
     /// `base`, and this number of the longest round trips.
-    fn allow(&self, base: Duration, round_trips: u32) -> Duration {
+    pub(crate) fn allow(&self, base: Duration, round_trips: u32) -> Duration {
         base + self.environment.round_trip() * round_trips
     }
 
@@ -319,6 +326,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
     if plan.removals == Removals::None && rng.random_bool(0.6) {
         harm_one_directory(&mut plan, &mut rng);
     }
+    plan.priorities = draw_priorities(&mut rng, plan.nodes());
     plan.must_recover()
 }
 
@@ -372,7 +380,7 @@ pub fn lying_campaign(seed: u64, length: Duration) -> Plan {
     plan
 }
 
-fn random_fault(rng: &mut SmallRng, nodes: usize, lab: bool, may_wipe: &mut bool) -> Fault {
+pub(crate) fn random_fault(rng: &mut SmallRng, nodes: usize, lab: bool, may_wipe: &mut bool) -> Fault {
     let whom = one(rng, nodes);
     match rng.random_range(0..110) {
         0..10 => Fault::Partition(whom),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
+use bellwether_sim::placement;
 use bellwether_sim::plan::{self, Founding, Plan};
 use clap::ValueEnum;
 
@@ -141,6 +142,23 @@ fn the_first_rank_leads_and_is_replaced_in_time_on_any_network() {
     for range_ms in [0..1, 1..10, 10..100, 100..301] {
         assert!(round_trips.iter().any(|it| range_ms.contains(&it.as_millis())), "none in {range_ms:?} ms");
     }
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+fn the_leadership_settles_where_it_serves_best() {
+    let plans = || (1..).map(placement::plan);
+    let must_move_by_distance = |plan: &Plan| {
+        let is_calm =
+            plan.faults.iter().all(|(_, fault)| matches!(fault, plan::Fault::Heal | plan::Fault::Restart));
+        is_calm && plan.priorities.is_empty() && placement::is_clearly_better(plan, 1, 0)
+    };
+    let far_first = plans().find(must_move_by_distance).expect("some seed");
+    plans().take(24).chain([far_first.clone()]).for_each(|plan| drop(pass(plan)));
+
+    // The counter-test.
+    let failures = history::run(Plan { ignores_distance: true, ..far_first }, None).failures;
+    assert!(failures.iter().any(|why| why.starts_with("n1 leads instead of")), "{failures:?}");
 }
 
 /// The counter-test: without durable syncs, the same histories must not pass.

@@ -126,7 +126,9 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
         "Vote" | "PreVote" => {
             pb::VoteRequest { header, vote, last, leadership_transfer: true }.encode_to_vec()
         }
-        "TransferLeader" => pb::TransferRequest { header, from_leader: vote, last, to: 7 }.encode_to_vec(),
+        "TransferLeader" => {
+            pb::TransferRequest { by_operator: true, header, from_leader: vote, last, to: 7 }.encode_to_vec()
+        }
         "InstallSnapshot" => {
             let snapshot = pb::SnapshotHeader { header, vote, last, ..Default::default() };
             let part = Some(pb::snapshot_part::Part::Header(snapshot));

@@ -73,11 +73,13 @@ impl Up {
     /// Runs a command in a shell in this directory, and returns its output. The ports of the documentation
     /// are replaced by the real ones.
     pub fn run(&self, command: &str) -> Result<String, String> {
-        let ports = (0..NODES).map(|i| (FIRST_PORT + i, self.first_port + i));
+        let ports = (0..PORTS).map(|i| (FIRST_PORT + i, self.first_port + i));
         let command = ports.clone().fold(command.to_owned(), |command, (theirs, ours)| {
-            command.replace(&format!("localhost:{theirs}"), &format!("localhost:{ours}"))
+            let command = command.replace(&format!("localhost:{theirs}"), &format!("localhost:{ours}"));
+            command.replace(&format!("--port {theirs}"), &format!("--port {ours}"))
         });
-        let urls: Vec<String> = ports.map(|(_, ours)| format!("http://127.0.0.1:{ours}")).collect();
+        let urls: Vec<String> =
+            ports.take(NODES.into()).map(|(_, ours)| format!("http://127.0.0.1:{ours}")).collect();
 
         let mut shell = Command::new("sh");
         shell

@@ -382,10 +382,10 @@ routes! { |request, body, scrape|
         Box::pin(health::ready(request)).await;
 
     ReadyCheck: GET "/readyz/{check}" [],
-        open("one of etcd's readiness checks"),
+        open("one of etcd's readiness checks, or `replica`"),
         ANY_QUERY,
         text(&[TEXT]).check(),
-        Box::pin(checks::one(request, checks::READY)).await;
+        Box::pin(checks::one(request, checks::READY_PATHS)).await;
 
     Metrics: GET "/metrics" [],
         open("metrics for Prometheus"),

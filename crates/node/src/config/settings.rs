@@ -7,7 +7,7 @@ use clap::builder::BoolishValueParser;
 
 use super::listen::ListenSettings;
 use super::{LogFormat, TlsSettings};
-use bellwether_base::types::{Ack, ElectionPolicy};
+use bellwether_base::types::{Ack, DEFAULT_LEADER_PRIORITY, ElectionPolicy};
 
 /// Bytes in a mebibyte, the unit of the defaults below.
 const MIB: u64 = 1024 * 1024;
@@ -94,6 +94,16 @@ pub struct Settings {
     /// How a new leader is elected when the old one fails
     #[arg(long, env = "BELLWETHER_ELECTION", value_enum, value_name = "POLICY", default_value_t)]
     pub election: ElectionPolicy,
+
+    /// This node's claim to the leadership, from 0 to 1000. A healthy voter with a higher priority takes over,
+    /// and a node with 0 leads only if no other can. It counts only with the election policy raft
+    #[arg(long, env = "BELLWETHER_LEADER_PRIORITY", value_name = "N", default_value_t = DEFAULT_LEADER_PRIORITY)]
+    pub leader_priority: u32,
+
+    /// As the leader, hand over to a voter of the same priority that is much nearer to a majority. With false,
+    /// distance causes no leader change
+    #[arg(long, env = "BELLWETHER_LEADER_PLACEMENT", value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub leader_placement: bool,
 
     /// When a write is acknowledged, unless the request chooses otherwise
     #[arg(long, env = "BELLWETHER_ACK", value_enum, value_name = "WHEN", default_value_t)]

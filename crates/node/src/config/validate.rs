@@ -194,6 +194,7 @@ impl Settings {
     }
 
     fn check_sizes(&self, check: &mut SettingsCheck) {
+        check.range("LEADER_PRIORITY", self.leader_priority.into(), 0..=1000);
         check.range("SERVING_THREADS", self.serving_threads.unwrap_or_default() as u64, SERVING_THREADS);
         check.range("LOG_SEGMENT_BYTES", self.log_segment_bytes, LOG_SEGMENT_BYTES);
         check.range("SNAPSHOT_EVERY_ENTRIES", self.snapshot_every_entries, 1..=u64::MAX);
@@ -229,6 +230,8 @@ impl Settings {
             strict_learner: self.strict_learner,
             advertise_url,
             election: self.election,
+            leader_priority: self.leader_priority,
+            leader_placement: self.leader_placement,
             ack: self.ack,
             heartbeat: Duration::from_millis(self.heartbeat_ms),
             election_timeout: Duration::from_millis(self.election_timeout_ms),

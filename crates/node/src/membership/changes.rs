@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
+use crate::leader_transfer::Mover;
 use crate::leader_transfer::{LeaderTransfer, soon};
 use crate::requests::Requests;
 use crate::writes::formats::Versions;
@@ -159,7 +160,11 @@ impl Members {
     async fn change_as_leader(self: &Arc<Self>, change: Change) -> Result<MemberId> {
         // Who leaves hands over, and the next leader does it. Where nobody can take over, it has to.
         if change == Change::Remove(self.consensus.me().0)
-            && self.leader_transfer.move_leader(None, self.local.config.request_timeout).await.is_ok()
+            && self
+                .leader_transfer
+                .move_leader(None, Mover::Cluster, self.local.config.request_timeout)
+                .await
+                .is_ok()
         {
             return Err(not_leader(&self.consensus));
         }
@@ -322,7 +327,11 @@ impl Members {
             Aim::Learn | Aim::Vote => None,
         };
         if replaced.is_some_and(|old| old.id == consensus.me())
-            && self.leader_transfer.move_leader(None, consensus.timing().allow(LOOK, 3)).await.is_ok()
+            && self
+                .leader_transfer
+                .move_leader(None, Mover::Cluster, consensus.timing().allow(LOOK, 3))
+                .await
+                .is_ok()
         {
             // The next leader goes on.
             return Ok(());

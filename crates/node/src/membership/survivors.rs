@@ -30,6 +30,9 @@ use super::invalid;
 /// Read at once, of the log.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
+/// The entry that turned authentication on may be among the missing ones.
+const OPEN_TO_ALL: &str = "AUTHENTICATION IS OFF in the remaining data, even if it was on in the cluster: keep clients away from a node with this data until you have created the users and run `bellwether auth enable`";
+
 /// A node that is left.
 pub struct Survivor {
     /// `None` if the identity is lost.
@@ -49,6 +52,7 @@ pub struct Survivor {
     /// The fault of the directory, and the data that may therefore be missing.
     pub flaws: Vec<String>,
     store: Store,
+    disk: Arc<dyn Disk>,
     workers: Workers,
 }
 
@@ -105,6 +109,9 @@ impl Survivor {
             flaws.push("the directory contains no data of a node".to_owned());
             return Err(invalid(flaws.join("; ")));
         }
+        if has_gaps && !store.auth_enabled() {
+            flaws.push(OPEN_TO_ALL.to_owned());
+        }
         if !can_start {
             flaws.push(format!(
                 "no node can start on this directory, and writes after revision {revision} may be missing"
@@ -118,7 +125,20 @@ impl Survivor {
         });
         let voters = applied.membership.at.map_or(Ok(Vec::new()), |_| voters(&applied.membership.bytes))?;
         let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
-        Ok(Self { name, ids, last, revision, voters, can_start, has_gaps, flaws, store, workers })
+        Ok(Self { name, ids, last, revision, voters, can_start, has_gaps, flaws, store, disk, workers })
+    }
+
+    /// Applies the later entries of another node's log, if that log has this node's last entry. Both logs are then
+    /// equal up to it (Raft, section 5.3), so the result is a state that the cluster could have had.
+    pub fn continue_with(&mut self, other: &Survivor, config: &Config) -> io::Result<()> {
+        let Some(last) = self.last.filter(|last| Some(*last) < other.last) else { return Ok(()) };
+        for stretch in salvage::stretches(other.disk.as_ref())? {
+            if stretch.indexes().contains(&last.index) && stretch.read(last.index, 0)?[0].id == last {
+                apply(&stretch, &self.store, config)?;
+            }
+        }
+        (self.last, self.revision) = (self.store.applied().last, self.store.revision());
+        Ok(())
     }
 
     /// Whether authentication is on in this node's data.

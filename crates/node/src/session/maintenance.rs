@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::health::Alarm;
+use crate::leader_transfer::Mover;
 use crate::membership::changes::MembersChanged;
 use crate::peers::Running;
 use crate::requests::Kind;
@@ -127,7 +128,9 @@ impl Session {
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
         let mut tracked = self.track_long("leader-move", Kind::Write);
         tracked.authorize(Access::Root)?;
-        let moved = async { self.require_running()?.leader_transfer.move_leader(to, timeout).await }.await;
+        let moved =
+            async { self.require_running()?.leader_transfer.move_leader(to, Mover::Operator, timeout).await }
+                .await;
         let moved = tracked.finish_with(moved);
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
         self.note(format_args!("leadership to {to}"), &moved);

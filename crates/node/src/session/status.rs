@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use crate::health::no_leader;
 use crate::membership::changes::MemberStatus;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
-use bellwether_raft::election::Condition;
+use bellwether_raft::election::{Condition, Reason};
 use bellwether_raft::types::Aim;
 use bellwether_raft::view::{MemberView, Summary, View};
 use bellwether_raft::{Consensus, LARGE_PACKETS_LOST};
@@ -18,6 +18,13 @@ use super::ops::AlarmKind;
 
 /// The reason why no node is ready while an operator's alarm forbids all writes.
 const CORRUPT: &str = "alarm activated: CORRUPT; `etcdctl alarm disarm` clears it";
+
+/// What a node must be ready for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Duty {
+    Voter,
+    Replica,
+}
 
 /// The part of a node's status that every reply has.
 #[derive(Clone, Debug)]
@@ -47,6 +54,11 @@ pub struct Status {
     #[serde(skip)]
     pub leader: Option<MemberName>,
     pub leader_url: Option<String>,
+    /// On the leader: why it leads, as a name for programs, and as the words after "because".
+    pub leader_reason: Option<&'static str>,
+    pub leads_because: Option<String>,
+    /// This node's `LEADER_PRIORITY`.
+    pub leader_priority: u32,
     #[serde(rename = "clusterId", serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
     pub cluster: Option<ClusterId>,
@@ -96,6 +108,15 @@ impl Session {
     }
 
     pub fn status(&self) -> Status {
+        self.status_as(Duty::Voter)
+    }
+
+    /// Why this node is not ready as a read replica, unless it is. Unlike [`Status::not_ready`], it accepts a learner.
+    pub fn not_ready_as_replica(&self) -> Option<String> {
+        self.status_as(Duty::Replica).not_ready
+    }
+
+    fn status_as(&self, duty: Duty) -> Status {
         let (node, running) = (self.node(), self.running());
         let health = &node.health;
         // Both are missing until the node has a cluster.
@@ -103,6 +124,7 @@ impl Session {
         let view = consensus.map(Consensus::view);
         let view = view.as_ref();
         let leader = view.and_then(View::leading_member);
+        let reason = consensus.and_then(Consensus::reason_to_lead);
 
         Status {
             name: node.config.name.clone(),
@@ -110,10 +132,13 @@ impl Session {
             term: view.map_or(0, |view| view.term),
             leader: leader.map(|leader| leader.name.clone()),
             leader_url: leader.and_then(MemberView::client_url),
+            leader_reason: reason.map(Reason::as_str),
+            leads_because: reason.map(|reason| reason.to_string()),
+            leader_priority: node.config.leader_priority,
             cluster: consensus.map(|consensus| consensus.options().cluster),
             member: consensus.map(Consensus::me),
             not_ready: match consensus.zip(view) {
-                Some((consensus, view)) => self.why_not_ready(consensus, view),
+                Some((consensus, view)) => self.why_not_ready(consensus, view, duty),
                 None => Some(health.failure().unwrap_or_else(|| health.waits_for())),
             },
             draining: health.is_draining(),
@@ -131,7 +156,7 @@ impl Session {
         }
     }
 
-    fn why_not_ready(&self, consensus: &Consensus, view: &View) -> Option<String> {
+    fn why_not_ready(&self, consensus: &Consensus, view: &View, duty: Duty) -> Option<String> {
         let health = &self.node().health;
         if let Some(why) = health.failure() {
             return Some(why);
@@ -152,7 +177,7 @@ impl Session {
             return Some(format!("this node receives its data from the leader: {progress}"));
         }
         match view.member(consensus.me()) {
-            Some(me) if me.voter => {}
+            Some(me) if me.voter || me.aim == Aim::Learn && duty == Duty::Replica => {}
             Some(me) if me.aim == Aim::Learn => {
                 return Some(format!(
                     "this node is a learner: `bellwether member promote {}` makes it a voter",

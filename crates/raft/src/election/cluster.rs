@@ -46,9 +46,18 @@ pub(super) struct Voter {
     pub is_unreachable: bool,
     /// On the leader: true if it answers and has the whole log, except for entries that are on their way.
     pub is_caught_up: bool,
+    /// On the leader: true if it answers, and is so little behind that it would catch up in a short pause.
+    pub keeps_up: bool,
+    /// The shortest recent round trip to it. It stays known when the voter no longer answers pings.
+    pub distance: Option<Duration>,
+    pub answers_pings: bool,
 }
 
 impl Cluster {
+    pub fn voter(&self, id: MemberId) -> Option<&Voter> {
+        self.voters.iter().find(|voter| voter.id == id)
+    }
+
     /// Whether the cluster is new, as far as this node knows.
     pub fn has_never_had_leader(&self) -> bool {
         // The founding membership is entry 0, and each leader begins with an entry.

@@ -11,21 +11,29 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use rand::RngExt;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use bellwether_base::env::random;
 use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{MemberId, Term};
 
 use super::cluster::{Cluster, Engine, Voter};
 use super::standing::Standing;
-use super::{Action, Answer, Condition, Election, Policy, PreVote};
+use super::{
+    Action, Advantage, Answer, Appointment, Candidacy, Condition, Election, Grant, Policy, PreVote, Reason,
+};
+use crate::timing::Timing;
 use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote};
 use crate::view::MemberView;
 use crate::{Consensus, Options};
 
 /// A voter that has answered within this number of heartbeats is alive.
 const ALIVE_HEARTBEATS: u32 = 3;
+/// A voter keeps up if it is no further behind than one at this round trip may be. It then gets the rest within
+/// the time for which a transfer waits.
+const KEEPS_UP_LIKE: Duration = Duration::from_millis(250);
 
 /// A node's election. Clones share it.
 #[derive(Clone)]
@@ -39,7 +47,11 @@ struct Shared {
 
 impl SharedElection {
     pub fn new(options: &Options) -> Self {
-        let election = Election::new(options.me, Policy(options.policy), Instant::now());
+        let election = Election {
+            priority: options.priority,
+            moves_by_distance: options.moves_by_distance,
+            ..Election::new(options.me, Policy(options.policy), Instant::now())
+        };
         Self(Arc::new(Shared { published: Mutex::new(election.standing), election: Mutex::new(election) }))
     }
 
@@ -63,14 +75,20 @@ impl SharedElection {
         }
     }
 
-    /// See [`Election::on_pre_vote_granted`].
-    pub fn counts_pre_vote(&self, term: Term, asked: Instant) -> bool {
-        self.tell(|election, _| election.on_pre_vote_granted(term, asked))
+    /// Whether the engine may count a pre-vote that a voter has granted.
+    pub fn counts(&self, grant: Grant, timing: Timing) -> bool {
+        self.tell(|election, now| election.on_grant(now, grant, timing))
+    }
+
+    /// Whether the transfer that this leader has begun is an operator's.
+    pub fn is_operators_transfer(&self) -> bool {
+        self.tell(|election, _| election.appointment.is_some_and(|appointment| appointment.by_operator))
     }
 }
 
-/// Ticks twice in each heartbeat interval, and at once when the leader's process has ended. Never returns.
-pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>) {
+/// Ticks twice in each heartbeat interval, and at once when the leader's process has ended. Never returns. The
+/// receiver of `moves` must pause the writes, and transfer the leadership to each voter that it gets.
+pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>, moves: mpsc::Sender<(MemberId, Advantage)>) {
     let mut ticks = consensus.ticks(consensus.timing().heartbeat / 2);
     let ticking = async {
         let mut ended = pin!(consensus.leader_ended());
@@ -79,13 +97,13 @@ pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>) {
                 () = &mut ended => ended.set(consensus.leader_ended()),
                 _ = ticks.tick() => {}
             }
-            tick(&consensus, &metrics).await;
+            tick(&consensus, &metrics, &moves).await;
         }
     };
     futures::future::join(consensus.tick_engine_while_leading(), ticking).await;
 }
 
-async fn tick(consensus: &Consensus, metrics: &Metrics) {
+async fn tick(consensus: &Consensus, metrics: &Metrics, moves: &mpsc::Sender<(MemberId, Advantage)>) {
     let (cluster, random) = (consensus.cluster(), random::rng().random());
     if cluster.engine.leads {
         consensus.inner.log_ends.lock().note(cluster.last_log);
@@ -101,8 +119,10 @@ async fn tick(consensus: &Consensus, metrics: &Metrics) {
             }
             Action::Transfer(to, why) => {
                 consensus.log_event(&format!("Handing over to {}, {why}", name(to)));
-                consensus.transfer(to).await;
+                consensus.transfer(to, false).await;
             }
+            // If the last move is still under way, the election asks again after its pause.
+            Action::Move(to, advantage) => drop(moves.try_send((to, advantage))),
             Action::AnnounceTurn(of) => {
                 consensus.log_event(&format!("Waiting for {} to become leader", name(of)))
             }
@@ -148,6 +168,46 @@ impl Consensus {
         self.inner.raft.vote(request).await.map(Some).map_err(|error| error.to_string())
     }
 
+    /// What this node says about itself in its pings.
+    pub(crate) fn candidacy(&self) -> Option<pb::Candidacy> {
+        let distances = self.pool().distances().to_answering_voters().into_iter();
+        let distances =
+            distances.map(|(id, time)| pb::Distance { member: id.0, microseconds: time.as_micros() as u64 });
+        let candidacy = pb::Candidacy { priority: self.options().priority, distances: distances.collect() };
+        Policy(self.options().policy).places().then_some(candidacy)
+    }
+
+    pub fn note_ping(&self, from: MemberId, ping: pb::Ping) {
+        let candidacy = ping.candidacy.map(|pb::Candidacy { priority, distances }| {
+            let distances =
+                distances.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
+            Candidacy { priority, distances: distances.collect() }
+        });
+        self.inner.election.tell(|election, now| election.on_ping(now, from, candidacy));
+    }
+
+    /// Notes that the leader of `term` has chosen `to` as the next one. One of the two is this node.
+    pub(crate) fn note_appointment(&self, term: Term, to: MemberId, by_operator: bool) {
+        self.inner
+            .election
+            .tell(|election, _| election.on_appointment(Appointment { term, to, by_operator }));
+    }
+
+    /// Asks `to` to take over. An operator may also choose this node, which then stays the leader.
+    pub async fn transfer(&self, to: MemberId, by_operator: bool) {
+        self.note_appointment(self.term(), to, by_operator);
+        if to != self.me() {
+            // An error means that the engine has stopped, which is handled elsewhere.
+            let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
+        }
+    }
+
+    /// Why this node leads. `None` if it does not.
+    pub fn reason_to_lead(&self) -> Option<Reason> {
+        let cluster = (self.leader() == Some(self.me())).then(|| self.cluster())?;
+        Some(self.inner.election.tell(|election, now| election.reason(now, &cluster)))
+    }
+
     /// Notes whether a condition holds that makes this node a bad leader.
     pub fn set_condition(&self, condition: Condition, holds: bool) {
         self.inner.election.tell(|election, _| election.on_condition(condition, holds));
@@ -160,12 +220,20 @@ impl Consensus {
     /// The voter that should take over from this leader, if one could lead at once.
     pub fn successor(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner.election.tell(|election, _| election.successor(&cluster))
+        self.inner.election.tell(|election, now| election.successor(now, &cluster))
+    }
+
+    /// The voter that should take over after a pause of the writes.
+    pub fn best_heir(&self) -> Option<MemberId> {
+        let cluster = self.cluster();
+        self.inner
+            .election
+            .tell(|election, now| Some(election.order(now, &cluster, election.heirs(&cluster)).first()?.id))
     }
 
     /// Whether this voter answers this leader, and has the entries that it can have by now.
     pub fn is_caught_up(&self, id: MemberId) -> bool {
-        self.cluster().voters.iter().any(|voter| voter.id == id && voter.is_caught_up)
+        self.cluster().voter(id).is_some_and(|voter| voter.is_caught_up)
     }
 
     /// The reason why an operator cannot move the leadership, if there is one.
@@ -199,12 +267,21 @@ impl Consensus {
         let (view, engine) = (self.view(), self.engine());
         let leads = view.leader == Some(self.me());
         let alive_for = engine.timing.allow(engine.timing.heartbeat * ALIVE_HEARTBEATS, 1);
-        let voter = |member: &MemberView| Voter {
-            id: member.id,
-            name: member.name.clone(),
-            is_fit: !member.draining,
-            is_unreachable: member.unreachable,
-            is_caught_up: leads && member.matched >= member.due && member.answered_within(alive_for),
+        let long_due = self.inner.log_ends.lock().due(view.last_log, KEEPS_UP_LIKE);
+        let voter = |member: &MemberView| {
+            let is_caught_up = leads && member.matched >= member.due && member.answered_within(alive_for);
+            let lags_little =
+                leads && member.matched >= long_due && member.answered_within(engine.timing.lease());
+            Voter {
+                id: member.id,
+                name: member.name.clone(),
+                is_fit: !member.draining,
+                is_unreachable: member.unreachable,
+                is_caught_up,
+                keeps_up: is_caught_up || lags_little,
+                distance: self.pool().distances().shortest(member.id),
+                answers_pings: member.round_trip.is_some(),
+            }
         };
 
         Cluster {

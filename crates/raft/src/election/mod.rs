@@ -13,11 +13,11 @@
 //! 3. Node-3 hears no leader either, and the log of node-2 is as new as its own, so [`Election::on_pre_vote`] grants it.
 //! 4. Two of three would vote, so the engine asks for real votes ([`Election::on_vote`]), and node-2 leads.
 //!
-//! The rules are in this file, in that order. They use:
+//! The rules for campaigns and votes are in this file, in that order, and those of a leader in `leading`. They use:
 //!
 //! - `cluster`, the facts that come with an event, and `standing`, the part of the state that other threads read;
 //! - `fitness`: whether this node should lead at all;
-//! - `policies`: the order of the candidates, and `tie_break` for two that ask at once;
+//! - `policies` and `placement`: the order of the candidates, and `tie_break` for two that ask at once;
 //! - `election_time` and `check_quorum`: how long an election may take, and when a leader falls silent.
 //!
 //! `driver` and `detector` connect it to the clock, the engine and the network, and have no rules.
@@ -28,6 +28,10 @@ mod detector;
 mod driver;
 mod election_time;
 mod fitness;
+mod leading;
+mod placement;
+#[cfg(test)]
+mod placement_tests;
 mod policies;
 mod standing;
 #[cfg(test)]
@@ -36,11 +40,12 @@ mod tie_break;
 #[cfg(test)]
 mod traces;
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use bellwether_base::types::{MemberId, Term};
+use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, MemberId, Term};
 use bellwether_wal::Vote;
 
 pub(crate) use self::check_quorum::CheckQuorum;
@@ -51,28 +56,31 @@ pub use self::driver::drive;
 use self::election_time::election_time;
 pub use self::fitness::Condition;
 pub(crate) use self::fitness::Fitness;
+pub use self::leading::Reason;
+use self::leading::{Appointment, Office, TRANSFER_PAUSE};
+pub use self::placement::Advantage;
+use self::placement::{Candidacy, Pings, Placement};
 use self::policies::Policy;
 pub use self::standing::Leadership;
 use self::standing::{Contact, Standing};
 use self::tie_break::TieBreak;
+use crate::timing::Timing;
 
 /// The time for which the other nodes leave the first election to the first rank. That node needs a moment on
 /// an idle machine, but seconds on a busy one.
 const FIRST_ELECTION: Duration = Duration::from_secs(10);
 /// The largest random part that is added to a slow election's time, as a fraction of it.
 const MAX_SPREAD: f64 = 0.5;
-/// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
-/// until a node leads.
-const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
-const MAX_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
 
 /// What the driver must do after a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     /// Ask for pre-votes, and for votes if a majority grants them.
     Campaign,
-    /// Hand the leadership to this voter. The text gives the reason, for the log.
+    /// Hand the leadership to this voter at once. The text gives the reason, for the log.
     Transfer(MemberId, &'static str),
+    /// The same without a hurry: pause the writes first, so that none is left with an unknown outcome.
+    Move(MemberId, Advantage),
     /// Log that it is this voter's turn.
     AnnounceTurn(MemberId),
     /// Count a change of the leader.
@@ -90,6 +98,16 @@ struct PreVote {
     has_same_log: bool,
 }
 
+/// A voter has granted this node's pre-vote.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grant {
+    pub voter: MemberId,
+    pub term: Term,
+    /// The time at which this node asked.
+    pub asked: Instant,
+    pub has_same_log: bool,
+}
+
 /// The answer to a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
@@ -103,7 +121,12 @@ enum Answer {
 struct Election {
     me: MemberId,
     policy: Policy,
+    /// The settings `LEADER_PRIORITY` and `LEADER_PLACEMENT`.
+    priority: u32,
+    moves_by_distance: bool,
+
     standing: Standing,
+    pings: Pings,
     tie_break: TieBreak,
 
     /// The vote at the last tick. `None` before the first one.
@@ -119,11 +142,14 @@ struct Election {
     /// The random part of that wait, from 0 to 1.
     spread: f64,
     campaigned: Option<Instant>,
+    /// With priority 0: the time since which this node knows that another voter could win as well.
+    defers_since: Option<Instant>,
     /// The voter whose turn was logged last.
     announced: Option<MemberId>,
 
-    /// The time at which the engine began to lead other voters.
-    leads_since: Option<Instant>,
+    office: Option<Office>,
+    /// The last transfer from or to this node, until another node leads.
+    appointment: Option<Appointment>,
     /// The earliest time of the next transfer, and the pause after that one.
     transfer_after: Instant,
     transfer_pause: Duration,
@@ -134,7 +160,10 @@ impl Election {
         Self {
             me,
             policy,
+            priority: DEFAULT_LEADER_PRIORITY,
+            moves_by_distance: true,
             standing: Standing::new(me, now),
+            pings: Pings::new(now),
             tie_break: TieBreak::default(),
             vote: None,
             last_leader: None,
@@ -143,8 +172,10 @@ impl Election {
             quiet_since: now,
             spread: 0.0,
             campaigned: None,
+            defers_since: None,
             announced: None,
-            leads_since: None,
+            office: None,
+            appointment: None,
             transfer_after: now,
             transfer_pause: TRANSFER_PAUSE,
         }
@@ -158,6 +189,7 @@ impl Election {
         if self.standing.contact.is_none_or(|last| last.term <= term) {
             self.standing.contact = Some(Contact { term, leader, at: now, is_gone: false });
         }
+        self.appointment.take_if(|appointment| appointment.term < term && leader != self.me);
     }
 
     /// The leader's port has refused a connection, so its process has ended and its lease is void. `contact` was
@@ -218,7 +250,7 @@ impl Election {
         }
 
         if leader.is_some() {
-            (self.last_leader, self.announced) = (leader, None);
+            (self.last_leader, self.announced, self.defers_since) = (leader, None, None);
             self.tie_break = TieBreak::default();
             let heard_at = if engine.leads { now } else { self.standing.heard_at() };
             self.quiet_since = self.quiet_since.max(heard_at);
@@ -258,9 +290,15 @@ impl Election {
             return quiet > patience * leases;
         }
 
+        // So does a node with priority 0.
+        let is_last_resort = self.placement(now, cluster).is_some_and(|placement| placement.is_last_resort());
+        if is_last_resort && quiet < time_for_others(patience, cluster.engine.timing) {
+            return false;
+        }
+
         // A new cluster waits for its first rank, so that the first leader does not depend on which process is faster.
         if cluster.has_never_had_leader()
-            && let Some(first) = self.turns(cluster).first()
+            && let Some(first) = self.first_leader(now, cluster)
         {
             if first.id == self.me && cluster.engine.term == 0 {
                 return true;
@@ -272,10 +310,16 @@ impl Election {
 
         // Random waits would waste time when a process has ended, because all nodes notice that at once.
         if self.policy.takes_turns() || self.gone_leader.is_some() {
-            self.is_my_turn(quiet, patience, cluster)
+            self.is_my_turn(now, patience, cluster)
         } else {
-            quiet >= self.random_timeout(patience, cluster)
+            quiet >= self.random_timeout(now, patience, cluster)
         }
+    }
+
+    /// The first rank of a new cluster. Round trips do not count, because they are not measured yet.
+    fn first_leader<'a>(&self, now: Instant, cluster: &'a Cluster) -> Option<&'a Voter> {
+        let priority = |voter: &&Voter| self.placement(now, cluster).map(|it| Reverse(it.priority(voter.id)));
+        self.policy.order(self.candidates(cluster)).into_iter().min_by_key(priority)
     }
 
     /// The time for which this node leaves the leader alone, or the election in which it has voted.
@@ -291,7 +335,7 @@ impl Election {
 
     /// The silence after which this node campaigns under `raft`. It is random, so that one node usually wins before
     /// the next one asks (Raft, section 5.2).
-    fn random_timeout(&self, patience: Duration, cluster: &Cluster) -> Duration {
+    fn random_timeout(&self, now: Instant, patience: Duration, cluster: &Cluster) -> Duration {
         let Engine { vote, timing, is_alone, .. } = cluster.engine;
         // The only voter has no rival.
         if is_alone && self.campaigned.is_none() {
@@ -304,17 +348,22 @@ impl Election {
         // A campaign that has failed begins the random wait again.
         let failed_after = self.campaigned.and_then(|at| at.checked_duration_since(self.quiet_since));
         let begins_after = protected.max(failed_after.unwrap_or_default());
-        // A campaign may be under way, unless this is the first after a leader. It needs one round trip for the
-        // pre-votes, and one for the votes.
-        let round_trips = if had_leader && failed_after.is_none() { 0 } else { 2 };
+        if had_leader && failed_after.is_none() {
+            // The best placed voter gets a head start. It waits only until the other voters' leases are over, too.
+            let candidates = self.policy.order(self.candidates(cluster));
+            let is_favourite = self.placement(now, cluster).is_some_and(|it| it.is_favourite(candidates));
+            return begins_after
+                + if is_favourite { timing.heartbeat } else { timing.random_wait(self.spread) };
+        }
 
-        timing.allow(begins_after + timing.random_wait(self.spread), round_trips)
+        // A campaign may be under way. It needs one round trip for the pre-votes, and one for the votes.
+        timing.allow(begins_after + timing.random_wait(self.spread), 2)
     }
 
     /// The candidates have a step each, in rounds. So if the first one is refused because its log is behind, the
     /// second gets its chance.
-    fn is_my_turn(&self, quiet: Duration, patience: Duration, cluster: &Cluster) -> bool {
-        let turns = self.turns(cluster);
+    fn is_my_turn(&self, now: Instant, patience: Duration, cluster: &Cluster) -> bool {
+        let (quiet, turns) = (now - self.quiet_since, self.order(now, cluster, self.candidates(cluster)));
         let Some(mine) = turns.iter().position(|voter| voter.id == self.me) else { return false };
 
         // Neither a new cluster nor an ended process has a lease to wait for.
@@ -326,10 +375,10 @@ impl Election {
         steps % turns.len() as u128 == mine as u128
     }
 
-    /// The candidates in the order of their turns. The lost leader has none, because it would only waste a step.
-    fn turns<'a>(&self, cluster: &'a Cluster) -> Vec<&'a Voter> {
-        let is_lost = |voter: &Voter| self.last_leader == Some(voter.id) && voter.id != self.me;
-        self.policy.order(cluster.voters.iter().filter(|voter| voter.is_fit && !is_lost(voter)))
+    /// The voters that get a turn. The lost leader has none, because it would only waste a step.
+    fn candidates<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> {
+        let lost = self.last_leader.filter(|leader| *leader != self.me);
+        cluster.voters.iter().filter(move |voter| voter.is_fit && Some(voter.id) != lost)
     }
 
     /// Says once for which node a policy with turns waits.
@@ -339,14 +388,22 @@ impl Election {
             return None;
         }
 
-        let first = self.turns(cluster).first()?.id;
+        let first = self.order(now, cluster, self.candidates(cluster)).first()?.id;
         let is_news = first != self.me && self.announced.replace(first) != Some(first);
         is_news.then_some(Action::AnnounceTurn(first))
     }
 
-    /// A voter has granted the pre-vote for `term` that this node began at `asked`. Returns whether that counts.
-    fn on_pre_vote_granted(&self, term: Term, asked: Instant) -> bool {
-        !self.tie_break.yields(term, asked)
+    /// Returns whether the engine may count a pre-vote that was granted.
+    fn on_grant(&mut self, now: Instant, grant: Grant, timing: Timing) -> bool {
+        // A voter with a higher priority could win as well, but may only just have started, and needs its time.
+        let defers = self.policy.places() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;
+        if defers && grant.has_same_log {
+            let since = *self.defers_since.get_or_insert(now);
+            if now - since < time_for_others(timing.lease(), timing) {
+                return false;
+            }
+        }
+        !self.tie_break.yields(grant.term, grant.asked)
     }
 
     // ---- voting
@@ -365,9 +422,11 @@ impl Election {
             return Answer::NotQualified;
         }
 
-        let rivals = cluster.voters.iter().filter(|voter| [self.me, request.candidate].contains(&voter.id));
-        let [first, _] = self.policy.order(rivals)[..] else { return Answer::Grant };
-        if first.id == request.candidate {
+        let Some(comes_first) = self.comes_first(now, cluster, request.candidate) else {
+            return Answer::Grant;
+        };
+        // If this node is asking at the same time, both would win the pre-vote and then split the votes.
+        if comes_first {
             self.tie_break.let_go_first(now, request.term);
             return Answer::Grant;
         }
@@ -387,56 +446,41 @@ impl Election {
         is_transfer || !self.standing.protects_leader(now, engine)
     }
 
-    // ---- leading
+    // ---- the order
 
-    /// Silences a leader that no majority answers, so that its followers can elect another (`check_quorum`).
-    fn check_quorum(&mut self, now: Instant, cluster: &Cluster) {
-        let engine = &cluster.engine;
-        if engine.leads && engine.vote.committed {
-            // A deposed leader must remember itself as the last leader, and not the one before it.
-            self.on_leader_message(now, engine.vote.term, MemberId(engine.vote.voted_for));
-        }
-
-        let needs_answers = engine.leads && !engine.is_alone;
-        self.leads_since = needs_answers.then(|| self.leads_since.unwrap_or(now));
-        let led_for = self.leads_since.map_or(Duration::ZERO, |since| now - since);
-        // The followers of a new leader must store its vote before they answer.
-        let first_answers = engine.timing.allow(cluster.vote_time, 2);
-        let unanswered =
-            engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
-
-        // A leader whose large packets are lost cannot hand over, because no follower has its whole log.
-        self.standing.is_silent = !engine.timing.check_quorum().may_send(unanswered)
-            || self.standing.conditions.holds(Condition::LosesLargePackets);
+    /// Another member has sent a ping, perhaps with its priority and its round trips.
+    fn on_ping(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
+        self.pings.note(now, from, candidacy);
     }
 
-    /// A majority follows this node: hands over if another voter should lead.
-    fn lead(&mut self, now: Instant, cluster: &Cluster) -> Option<Action> {
-        assert!(cluster.engine.leads, "only the engine makes a leader");
-        let why = match self.standing.fitness() {
-            Fitness::Able if self.policy.is_bully() => "which ranks higher",
-            fitness => fitness.reason_to_hand_over()?,
-        };
-        let to = self.successor(cluster)?;
-
-        let rivals = cluster.voters.iter().filter(|voter| [self.me, to].contains(&voter.id));
-        let is_outranked = matches!(self.policy.order(rivals)[..], [first, _] if first.id == to);
-        if self.standing.fitness() == Fitness::Able && !is_outranked {
-            return None;
-        }
-        // During a joint change, the successor may be about to lose its vote.
-        if now < self.transfer_after || cluster.is_joint {
-            return None;
-        }
-
-        self.transfer_after = now + self.transfer_pause;
-        self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
-        Some(Action::Transfer(to, why))
+    /// `None` under a policy that knows only the names.
+    fn placement<'a>(&'a self, now: Instant, cluster: &'a Cluster) -> Option<Placement<'a>> {
+        let Self { me, priority: my_priority, last_leader, ref pings, .. } = *self;
+        self.policy.places().then_some(Placement { now, me, my_priority, last_leader, pings, cluster })
     }
 
-    /// The first rank among the other voters that could lead at once.
-    fn successor(&self, cluster: &Cluster) -> Option<MemberId> {
-        let could_lead = |voter: &&Voter| voter.id != self.me && voter.is_fit && voter.is_caught_up;
-        self.policy.order(cluster.voters.iter().filter(could_lead)).first().map(|voter| voter.id)
+    /// The voters by their ranks, the first one first.
+    fn order<'a>(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        voters: impl Iterator<Item = &'a Voter>,
+    ) -> Vec<&'a Voter> {
+        let by_name = self.policy.order(voters);
+        match self.placement(now, cluster) {
+            Some(placement) => placement.order(by_name),
+            None => by_name,
+        }
     }
+
+    /// Whether another node ranks before this one. `None` unless both are voters.
+    fn comes_first(&self, now: Instant, cluster: &Cluster, other: MemberId) -> Option<bool> {
+        let both = [cluster.voter(other)?, cluster.voter(self.me)?];
+        Some(self.order(now, cluster, both.into_iter())[0].id == other)
+    }
+}
+
+/// The time in which every other voter has had its chance: the lease, the longest random wait, and an election.
+fn time_for_others(patience: Duration, timing: Timing) -> Duration {
+    patience + timing.random_wait(1.0) + timing.step()
 }

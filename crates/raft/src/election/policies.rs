@@ -19,6 +19,11 @@ impl Policy {
         self.0 != ElectionPolicy::Raft
     }
 
+    /// Whether priorities and distances come before the names (`placement`).
+    pub(super) fn places(self) -> bool {
+        self.0 == ElectionPolicy::Raft
+    }
+
     /// Whether an earlier rank takes the leadership back when it returns, as in the bully algorithm.
     pub(super) fn is_bully(self) -> bool {
         self.0 == ElectionPolicy::HighestId
@@ -30,7 +35,7 @@ impl Policy {
         self.is_bully().then_some(why)
     }
 
-    /// The voters by their ranks, the first one first.
+    /// The voters in the order of their names.
     pub(super) fn order<'a>(self, voters: impl Iterator<Item = &'a Voter>) -> Vec<&'a Voter> {
         let mut voters: Vec<&Voter> = voters.collect();
         match self.0 {

@@ -1,5 +1,7 @@
 //! Tests of single rules. `traces` has whole elections.
 
+use std::collections::BTreeMap;
+
 use bellwether_base::types::ElectionPolicy::{self, HighestId, LowestId, Raft};
 use bellwether_base::types::{MemberName, Role};
 
@@ -7,7 +9,7 @@ use super::*;
 use crate::timing::tests::DEFAULTS;
 
 const POLICIES: [ElectionPolicy; 3] = [Raft, LowestId, HighestId];
-const LEASE: Duration = DEFAULTS.election_timeout;
+pub(super) const LEASE: Duration = DEFAULTS.election_timeout;
 const TICK: Duration = Duration::from_millis(10);
 
 pub(super) fn ms(ms: u64) -> Duration {
@@ -21,6 +23,9 @@ pub(super) fn voter(id: u64) -> Voter {
         is_fit: true,
         is_unreachable: false,
         is_caught_up: false,
+        keeps_up: false,
+        distance: None,
+        answers_pings: true,
     }
 }
 
@@ -45,21 +50,28 @@ pub(super) fn new_cluster(size: u64) -> Cluster {
     }
 }
 
-/// One node of three, and its time.
-struct Node {
-    election: Election,
-    cluster: Cluster,
-    now: Instant,
+/// One node, by default of three, and its time.
+pub(super) struct Node {
+    pub election: Election,
+    pub cluster: Cluster,
+    pub now: Instant,
+    /// What the voters that run say in their pings.
+    pub pings: BTreeMap<MemberId, Option<Candidacy>>,
 }
 
 impl Node {
-    fn new(me: u64, policy: ElectionPolicy) -> Self {
+    pub fn new(me: u64, policy: ElectionPolicy) -> Self {
         let now = Instant::now();
-        Self { election: Election::new(MemberId(me), Policy(policy), now), cluster: new_cluster(3), now }
+        Self {
+            election: Election::new(MemberId(me), Policy(policy), now),
+            cluster: new_cluster(3),
+            now,
+            pings: (1..=3).map(|id| (MemberId(id), None)).collect(),
+        }
     }
 
     /// The node has just heard this leader of term 1, or is that leader.
-    fn led_by(mut self, leader: u64) -> Self {
+    pub fn led_by(mut self, leader: u64) -> Self {
         let (leads, engine) = (self.election.me == MemberId(leader), &mut self.cluster.engine);
         (engine.term, engine.vote) = (1, Vote { term: 1, voted_for: leader, committed: true });
         (engine.leads, engine.quorum_acked_ago) = (leads, leads.then_some(Duration::ZERO));
@@ -69,19 +81,42 @@ impl Node {
         self
     }
 
-    fn with(mut self, condition: Condition) -> Self {
+    pub fn with(mut self, condition: Condition) -> Self {
         self.election.on_condition(condition, true);
         self
     }
 
-    fn voter(&mut self, id: usize) -> &mut Voter {
+    pub fn voter(&mut self, id: usize) -> &mut Voter {
         &mut self.cluster.voters[id - 1]
     }
 
+    pub fn receive_pings(&mut self) {
+        for (from, candidacy) in &self.pings {
+            self.election.on_ping(self.now, *from, candidacy.clone());
+        }
+    }
+
+    /// The voter has the leader's whole log.
+    pub fn catch_up(&mut self, id: usize) {
+        (self.voter(id).is_caught_up, self.voter(id).keeps_up) = (true, true);
+    }
+
+    pub fn successor(&mut self) -> Option<u64> {
+        self.receive_pings();
+        self.election.successor(self.now, &self.cluster).map(|id| id.0)
+    }
+
+    /// Whether the node counts this voter's grant of a pre-vote that it began just now.
+    pub fn counts(&mut self, voter: u64, term: Term, has_same_log: bool) -> bool {
+        let grant = Grant { voter: MemberId(voter), term, asked: self.now, has_same_log };
+        self.election.on_grant(self.now, grant, DEFAULTS)
+    }
+
     /// Ticks until the node campaigns or hands over, for at most `limit`. Returns the time, and the action.
-    fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
+    pub fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
         let began = self.now;
         while self.now - began <= limit {
+            self.receive_pings();
             let actions = self.election.on_tick(self.now, 0.5, &self.cluster);
             let is_deed = |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
             let waited = self.now - began;
@@ -93,20 +128,20 @@ impl Node {
         None
     }
 
-    fn campaigns_after(&mut self) -> Duration {
+    pub fn campaigns_after(&mut self) -> Duration {
         let (waited, action) = self.acts_within(ms(60_000)).expect("a campaign");
         assert_eq!(action, Action::Campaign);
         waited
     }
 
-    fn hands_over_to(&mut self) -> Option<u64> {
+    pub fn hands_over_to(&mut self) -> Option<u64> {
         self.acts_within(ms(60_000)).map(|(_, action)| match action {
-            Action::Transfer(to, _) => to.0,
+            Action::Transfer(to, _) | Action::Move(to, _) => to.0,
             other => panic!("{other:?} is no handover"),
         })
     }
 
-    fn close_port(&mut self) -> bool {
+    pub fn close_port(&mut self) -> bool {
         self.election.on_port_closed(self.election.standing.contact.expect("a leader"))
     }
 
@@ -176,10 +211,9 @@ fn a_node_yields_and_objects_once_in_a_term() {
     let mut node = Node::new(2, LowestId);
     for (term, is_first) in [(4, true), (4, false), (5, true)] {
         node.now += TICK;
-        let asked = node.now;
-        assert!(node.election.on_pre_vote_granted(term, asked), "no pre-vote has crossed this one");
+        assert!(node.counts(3, term, true), "no pre-vote has crossed this one");
         assert_eq!(node.pre_vote(1, term), Answer::Grant);
-        assert_eq!(node.election.on_pre_vote_granted(term, asked), !is_first);
+        assert_eq!(node.counts(3, term, true), !is_first);
         assert_eq!(node.pre_vote(3, term), if is_first { Answer::MyTurnFirst } else { Answer::Grant });
     }
     assert_eq!(Node::new(2, Raft).pre_vote(3, 1), Answer::Grant);
@@ -196,7 +230,8 @@ fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
         (HighestId, 3, true, Some(3)),
     ] {
         let mut leader = Node::new(2, policy).led_by(2);
-        (leader.voter(caught_up).is_caught_up, leader.voter(caught_up).is_fit) = (true, is_fit);
+        leader.catch_up(caught_up);
+        leader.voter(caught_up).is_fit = is_fit;
         assert_eq!(leader.hands_over_to(), successor, "{policy:?}, node-{caught_up}");
     }
 }
@@ -204,7 +239,7 @@ fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
 #[test]
 fn the_pause_doubles_after_each_transfer_that_fails() {
     let mut leader = Node::new(2, HighestId).led_by(2);
-    leader.voter(3).is_caught_up = true;
+    leader.catch_up(3);
     let pauses = [(); 8].map(|()| (leader.acts_within(ms(60_000)).expect("a transfer").0 + TICK).as_secs());
     assert_eq!(pauses, [0, 2, 4, 8, 16, 32, 60, 60]);
 }
@@ -223,7 +258,8 @@ fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_l
         for condition in [Condition::DiskLow, Condition::OnlyDiskStalled] {
             let mut leader = Node::new(3, policy).led_by(3).with(condition);
             assert_eq!(leader.hands_over_to(), None, "{policy:?}: no other voter is caught up");
-            (leader.voter(2).is_caught_up, leader.voter(2).is_fit) = (true, false);
+            leader.catch_up(2);
+            leader.voter(2).is_fit = false;
             assert_eq!(leader.hands_over_to(), None, "{policy:?}: its disk is no better");
             leader.voter(2).is_fit = true;
             assert_eq!(leader.hands_over_to(), Some(2), "{policy:?}");
@@ -238,11 +274,11 @@ fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_l
 fn a_successor_is_alive_caught_up_and_not_stopping() {
     for (policy, first, second) in [(Raft, 1, 3), (LowestId, 1, 3), (HighestId, 3, 1)] {
         let mut leader = Node::new(2, policy).led_by(2);
-        assert_eq!(leader.election.successor(&leader.cluster), None);
-        leader.cluster.voters.iter_mut().for_each(|voter| voter.is_caught_up = true);
-        assert_eq!(leader.election.successor(&leader.cluster), Some(MemberId(first)));
+        assert_eq!(leader.successor(), None);
+        (1..=3).for_each(|id| leader.catch_up(id));
+        assert_eq!(leader.successor(), Some(first));
         leader.voter(first as usize).is_fit = false;
-        assert_eq!(leader.election.successor(&leader.cluster), Some(MemberId(second)));
+        assert_eq!(leader.successor(), Some(second));
     }
 }
 
@@ -262,6 +298,10 @@ fn a_leader_is_one_only_while_a_quorum_acknowledges_it() {
     assert_eq!(leader.pre_vote(2, 2), Answer::LeaderIsAlive);
     assert_eq!(leader.acts_within(LEASE * 2), None);
     assert_eq!((leader.election.standing.is_silent, leader.pre_vote(2, 2)), (true, Answer::Grant));
+
+    (leader.cluster.engine.term, leader.cluster.engine.vote.term) = (3, 3);
+    leader.acts_within(Duration::ZERO);
+    assert!(!leader.election.standing.is_silent, "it has won another term since the last tick");
 
     leader.cluster.engine.is_alone = true;
     assert_eq!(leader.says(), (Role::Leader, Leadership::Confirmed));

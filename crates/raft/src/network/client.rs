@@ -22,6 +22,7 @@ use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{LogId, MemberId};
 use bellwether_wal::Log;
 
+use super::super::election::Grant;
 use super::super::events::{self, EventKind, VoteAnswer};
 use super::super::runtime::allow_until;
 use super::super::state_machine::SnapshotData;
@@ -226,8 +227,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         }
         let reply = vote_reply_from_pb(reply)?;
         self.note_answer(asked, &request, &reply);
-        if reply.vote_granted && !self.peer.election().counts_pre_vote(asked.term, began) {
-            return Err(unreachable("an earlier rank has asked at the same time"));
+        let has_same_log = reply.last_log_id == request.last_log_id;
+        let grant = Grant { voter: self.peer.id(), term: asked.term, asked: began, has_same_log };
+        if reply.vote_granted && !self.peer.election().counts(grant, self.peer.timing()) {
+            return Err(unreachable("an earlier rank goes first"));
         }
         Ok(reply)
     }
@@ -259,6 +262,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             from_leader: Some(vote_to_pb(request.from_leader())),
             last: request.last_log_id().copied().map(log_id_to_pb),
             to: *request.to_node_id(),
+            by_operator: self.peer.election().is_operators_transfer(),
         };
         self.peer.sent().note(MessageKind::Transfer);
         let ask = |mut client: Client, message| async move { client.transfer_leader(message).await };

@@ -154,8 +154,8 @@ impl Connection {
     }
 
     /// Like [`Connection::ask`], for a ping. It has no deadline.
-    pub fn send_ping(&self, padding_bytes: usize) -> impl Future<Output = Result<(), Status>> + Send + use<> {
-        let answer = self.ask(Question::Ping(Ping { padding: vec![0; padding_bytes].into() }));
+    pub fn send_ping(&self, ping: Ping) -> impl Future<Output = Result<(), Status>> + Send + use<> {
+        let answer = self.ask(Question::Ping(ping));
         async move {
             match answer.await {
                 // An older version says that it does not know the question.
@@ -167,9 +167,9 @@ impl Connection {
 
     /// Pings the member, and fails if the connection is dead. Returns the round trip, unless it includes the
     /// time that the member took to admit this node.
-    pub async fn ping(&self, padding_bytes: usize, timing: Timing) -> Result<Option<Duration>, Status> {
+    pub async fn ping(&self, ping: Ping, timing: Timing) -> Result<Option<Duration>, Status> {
         let began = Instant::now();
-        let mut answer = pin!(self.send_ping(padding_bytes));
+        let mut answer = pin!(self.send_ping(ping));
         let was_admitted = self.is_admitted();
         let silence = if was_admitted { timing.silence() } else { timing.silence().max(timing.handshake()) };
 

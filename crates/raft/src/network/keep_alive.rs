@@ -1,4 +1,5 @@
-//! Keeps the connections to all other members open, and measures their round trips.
+//! Keeps the connections to all other members open, and measures their round trips. The pings also tell the
+//! others how good a leader this node would be (`election/placement.rs`).
 //!
 //! A new connection takes up to four round trips. So followers connect to each other, too, although they have
 //! nothing to say until their leader fails: the election then finds its connections ready.
@@ -10,9 +11,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
 
+use bellwether_base::proto::peer::Ping;
 use bellwether_base::types::MemberId;
 
 use super::super::Consensus;
+use super::super::timing::QUIET_LINK_BYTES;
 use super::super::types::Aim;
 use super::super::view::{MemberView, View};
 use super::pool::{LANES, Lane, Peer};
@@ -39,7 +42,9 @@ impl Consensus {
             self.pool().distances().set_members(others.values().map(|member| (member.id, member.voter)));
             for id in others.into_keys() {
                 let Some(peer) = self.peer(id) else { continue };
-                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keep_open(peer))));
+                tasks
+                    .entry(id)
+                    .or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keep_open(self.clone(), peer))));
             }
 
             if let Some(advice) = self.timing().advice()
@@ -62,14 +67,16 @@ impl Consensus {
     }
 }
 
-async fn keep_open(peer: Arc<Peer>) {
-    join_all(LANES.map(|lane| keep_lane_open(&peer, lane))).await;
+async fn keep_open(consensus: Consensus, peer: Arc<Peer>) {
+    join_all(LANES.map(|lane| keep_lane_open(&consensus, &peer, lane))).await;
 }
 
-async fn keep_lane_open(peer: &Peer, lane: Lane) {
-    let mut was_lost = false;
+async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
+    let traffic = || peer.metrics().traffic.sent.get() + peer.metrics().traffic.received.get();
+    let (mut was_lost, mut bytes_before) = (false, traffic());
     loop {
-        let pinged = ping(peer, lane).await;
+        let candidacy = (lane == Lane::Control).then(|| consensus.candidacy()).flatten();
+        let pinged = ping(peer, lane, Ping { candidacy, ..Ping::default() }).await;
         if lane != Lane::Control {
             tokio::time::sleep(DATA_PAUSE).await;
             continue;
@@ -79,6 +86,9 @@ async fn keep_lane_open(peer: &Peer, lane: Lane) {
             Pinged::Answered(None) => continue,
             Pinged::Answered(Some(round_trip)) => {
                 peer.note_round_trip(Some(round_trip));
+                let before = std::mem::replace(&mut bytes_before, traffic());
+                let is_busy = bytes_before - before > QUIET_LINK_BYTES;
+                consensus.pool().distances().note_distance(peer.id(), round_trip, is_busy);
                 // Otherwise a ping is no news: it also passes a link that the laboratory has cut.
                 if std::mem::take(&mut was_lost) {
                     peer.note_answer();
@@ -102,9 +112,9 @@ enum Pinged {
     Lost,
 }
 
-async fn ping(peer: &Peer, lane: Lane) -> Pinged {
+async fn ping(peer: &Peer, lane: Lane, ping: Ping) -> Pinged {
     let Ok(connection) = peer.connection(lane).await else { return Pinged::Lost };
-    match connection.ping(0, peer.timing()).await {
+    match connection.ping(ping, peer.timing()).await {
         Ok(round_trip) => Pinged::Answered(round_trip),
         Err(status) if refusal_kind(&status).is_some_and(|kind| kind != RefusalKind::WrongAddress) => {
             Pinged::Refused

@@ -22,7 +22,7 @@ use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::random::rng;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::PeerMetrics;
-use bellwether_base::proto::peer::Header;
+use bellwether_base::proto::peer::{Header, Ping};
 use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
 
 use super::super::Options;
@@ -264,7 +264,10 @@ impl Peer {
     /// everything that is meant for its former self, exactly while it needs the link for its snapshot.
     pub(super) async fn admission(&self, connection: &Connection) -> Result<(), String> {
         if !connection.is_admitted() {
-            connection.ping(0, self.timing()).await.map_err(|status| self.failed(connection, &status))?;
+            connection
+                .ping(Ping::default(), self.timing())
+                .await
+                .map_err(|status| self.failed(connection, &status))?;
         }
         Ok(())
     }
@@ -535,7 +538,8 @@ pub(super) mod tests {
         let peer = pool.peer(MemberId(2), &Member { url: "http://far:4000".to_owned(), ..Member::default() });
         let began = Instant::now();
         for _ in 0..3 {
-            let request = peer.request(Duration::from_millis(100), |control| control.send_ping(0));
+            let request =
+                peer.request(Duration::from_millis(100), |control| control.send_ping(Ping::default()));
             assert!(request.await.is_err());
         }
         assert!(peer.connection(Lane::Control).await.is_ok());

@@ -280,7 +280,9 @@ mod tests {
         peer.admission(&control).await.expect("the first ping");
         for _ in 0..2 {
             // The first request may still meet frames of the handshake.
-            let _ = peer.request(Duration::from_millis(200), |control| control.send_ping(0)).await;
+            let _ = peer
+                .request(Duration::from_millis(200), |control| control.send_ping(pb::Ping::default()))
+                .await;
         }
         assert!(control.is_closed(), "the connection is kept");
     }

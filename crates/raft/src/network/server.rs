@@ -170,6 +170,7 @@ impl RaftServer {
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = message.last.map(log_id_from_pb);
         if message.to == self.consensus.inner.options.me.0 {
+            self.consensus.note_appointment(from.leader_id.term, self.consensus.me(), message.by_operator);
             // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.
             let mut flushed = self.consensus.inner.raft.watch_log_progress();
             let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));

@@ -141,7 +141,9 @@ pub(super) fn snapshot_parts(
 /// Returns when the peer no longer answers pings. While it installs the snapshot, nothing else would show that
 /// its machine has lost power.
 async fn until_silent(connection: &Connection) {
-    while let Ok(Ok(())) = tokio::time::timeout(SNAPSHOT_STALL, connection.send_ping(0)).await {
+    while let Ok(Ok(())) =
+        tokio::time::timeout(SNAPSHOT_STALL, connection.send_ping(pb::Ping::default())).await
+    {
         tokio::time::sleep(PING_PAUSE).await;
     }
     // The call may have failed for the same reason, and knows more about it.
@@ -186,7 +188,7 @@ async fn send_whole(
     let transfer = Transfer::begin();
     let meter = peer.snapshot_progress().begin(format!("snapshot for {}", peer.url()));
     let pinged = connection.clone();
-    let arrival = Box::new(move || pinged.send_ping(0).boxed());
+    let arrival = Box::new(move || pinged.send_ping(pb::Ping::default()).boxed());
     let pace = Pace { arrival, window: Window::new(peer.timing().round_trip), meter };
     let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), pace, workers.clone());
     let (parts, _revoker) = revocable(Box::pin(parts));

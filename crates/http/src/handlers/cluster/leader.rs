@@ -17,7 +17,7 @@ pub struct Moved {
     leader_id: String,
 }
 
-/// `None`: to the first voter that answers.
+/// `None`: to the best other voter.
 struct Transfer(Option<MemberId>);
 
 impl Write for Transfer {

@@ -19,11 +19,21 @@ pub enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// Our own: whether a voter or a learner serves reads and has the newest data.
+    Replica,
 }
 
 pub const LIVE: &[Check] = &[Check::Alive];
 pub const READY: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+/// The checks that have a path below `/readyz`.
+pub const READY_PATHS: &[Check] = &[
+    Check::DataCorruption,
+    Check::SerializableRead,
+    Check::LinearizableRead,
+    Check::NonLearner,
+    Check::Replica,
+];
 
 impl Check {
     fn name(self) -> &'static str {
@@ -32,6 +42,7 @@ impl Check {
             Check::Alive | Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::Replica => "replica",
         }
     }
 
@@ -47,6 +58,11 @@ impl Check {
             },
             Check::SerializableRead => read(session, true).await,
             Check::LinearizableRead => read(session, false).await,
+            // A replica that knows a leader may still be far behind it, which only a linearizable read shows.
+            Check::Replica => match session.not_ready_as_replica() {
+                Some(why) => Err(why),
+                None => read(session, false).await,
+            },
             Check::NonLearner => match session.votes() {
                 true => Ok(()),
                 false => Err("this member does not vote yet".to_owned()),

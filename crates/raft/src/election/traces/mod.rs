@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use bellwether_base::types::{ElectionPolicy, MemberId, Term};
+use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, ElectionPolicy, MemberId, Term};
 use bellwether_wal::Vote;
 
 use super::cluster::{Cluster, Engine, Voter};
 use super::tests::{ms, new_cluster, voter};
-use super::{Action, Answer, Election, Policy, PreVote};
+use super::{Action, Answer, Appointment, Candidacy, Election, Grant, Policy, PreVote};
+use crate::timing::tests::DEFAULTS;
 
 const TICK: Duration = Duration::from_millis(20);
 /// The random numbers. Each node begins at its own place, and takes the next one after each campaign.
@@ -43,6 +44,25 @@ struct Node {
     /// The number of writes in its log.
     log: u64,
     campaigns: usize,
+    priority: u32,
+    /// Its place on a line. Pings report the distance between two places as the round trip.
+    place_ms: u64,
+}
+
+impl Node {
+    fn new(i: usize) -> Self {
+        let (vote, priority) = (new_cluster(3).engine.vote, DEFAULT_LEADER_PRIORITY);
+        Self {
+            process: None,
+            is_off: false,
+            is_cut: false,
+            vote,
+            log: 0,
+            campaigns: i,
+            priority,
+            place_ms: 0,
+        }
+    }
 }
 
 struct Model {
@@ -72,9 +92,8 @@ fn named(name: &str) -> usize {
 /// The commands.
 impl Model {
     fn new(policy: ElectionPolicy) -> Self {
-        let (vote, now) = (new_cluster(3).engine.vote, Instant::now());
-        let node = |i| Node { process: None, is_off: false, is_cut: false, vote, log: 0, campaigns: i };
-        Self { policy, began: now, now, nodes: (0..3).map(node).collect(), output: String::new() }
+        let now = Instant::now();
+        Self { policy, began: now, now, nodes: (0..3).map(Node::new).collect(), output: String::new() }
     }
 
     /// Runs one command and returns its results.
@@ -88,6 +107,18 @@ impl Model {
                 }
             }
             ["start", ref names @ ..] => names.iter().for_each(|name| self.start(named(name))),
+            ["places", ref places @ .., "ms"] => {
+                let node =
+                    |(i, ms): (usize, &&str)| Node { place_ms: ms.parse().expect("a place"), ..Node::new(i) };
+                self.nodes = places.iter().enumerate().map(node).collect();
+            }
+            ["priority", name, priority] => {
+                self.nodes[named(name)].priority = priority.parse().expect("a number")
+            }
+            ["move", "to", name] => {
+                let leader = self.running().into_iter().find(|i| self.leads(*i)).expect("a leader");
+                self.hand_over(leader, id(named(name)), " as an operator asks", true);
+            }
             ["kill", name] => self.nodes[named(name)].process = None,
             ["power", "off", name] => {
                 let node = &mut self.nodes[named(name)];
@@ -102,7 +133,10 @@ impl Model {
     }
 
     fn start(&mut self, i: usize) {
-        let election = Election::new(id(i), Policy(self.policy), self.now);
+        let election = Election {
+            priority: self.nodes[i].priority,
+            ..Election::new(id(i), Policy(self.policy), self.now)
+        };
         self.nodes[i].process = Some(Process { election, leads: false, acknowledged: None, follows: None });
         self.nodes[i].is_off = false;
     }
@@ -122,6 +156,7 @@ impl Model {
     }
 
     fn tick(&mut self) {
+        self.running().into_iter().for_each(|i| self.send_pings(i));
         self.running().into_iter().for_each(|i| self.send_heartbeats(i));
         self.running().into_iter().for_each(|i| self.probe(i));
         self.running().into_iter().for_each(|i| self.drive(i));
@@ -154,6 +189,19 @@ impl Model {
         from != to && self.nodes[to].process.is_some() && !self.nodes[from].is_cut && !self.nodes[to].is_cut
     }
 
+    fn distance(&self, a: usize, b: usize) -> Duration {
+        ms(self.nodes[a].place_ms.abs_diff(self.nodes[b].place_ms))
+    }
+
+    fn send_pings(&mut self, from: usize) {
+        let distances =
+            self.reached_by(from).into_iter().map(|to| (id(to), self.distance(from, to))).collect();
+        let (now, candidacy) = (self.now, Candidacy { priority: self.nodes[from].priority, distances });
+        for to in self.reached_by(from) {
+            self.process(to).election.on_ping(now, id(from), Some(candidacy.clone()));
+        }
+    }
+
     fn reached_by(&self, from: usize) -> Vec<usize> {
         (0..self.nodes.len()).filter(|to| self.reaches(from, *to)).collect()
     }
@@ -180,9 +228,13 @@ impl Model {
             quorum_acked_ago: acknowledged.map(|at| self.now - at),
             ..new.engine
         };
+        let is_caught_up = |i: usize| engine.leads && self.reaches(me, i) && self.nodes[i].log == node.log;
         let voters = (0..self.nodes.len()).map(|i| Voter {
             is_unreachable: i != me && !self.reaches(me, i),
-            is_caught_up: engine.leads && self.reaches(me, i) && self.nodes[i].log == node.log,
+            is_caught_up: is_caught_up(i),
+            keeps_up: is_caught_up(i),
+            distance: Some(self.distance(me, i)),
+            answers_pings: self.reaches(me, i),
             ..voter(id(i).0)
         });
         // Each leader begins with an entry of its own.
@@ -203,13 +255,18 @@ impl Model {
         for action in actions {
             match action {
                 Action::Campaign => self.ask_for_pre_votes(i),
-                Action::Transfer(to, why) => {
-                    self.note(&format!("{} hands over to {}, {why}", name(i), name(index(to))));
-                    self.ask_for_votes(index(to), true);
-                }
+                Action::Transfer(to, why) => self.hand_over(i, to, &format!(", {why}"), false),
+                Action::Move(to, advantage) => self.hand_over(i, to, &format!(" {advantage}"), false),
                 Action::AnnounceTurn(_) | Action::CountLeader => {}
             }
         }
+    }
+
+    fn hand_over(&mut self, from: usize, to: MemberId, why: &str, by_operator: bool) {
+        self.note(&format!("{} hands over to {}{why}", name(from), name(index(to))));
+        let appointment = Appointment { term: self.nodes[from].vote.term, to, by_operator };
+        [from, index(to)].into_iter().for_each(|i| self.process(i).election.on_appointment(appointment));
+        self.ask_for_votes(index(to), true);
     }
 
     /// Tells the election if the leader's process has ended, because its machine closes the port.
@@ -265,8 +322,9 @@ impl Model {
                 Answer::NotQualified => "no, I have voted in that term",
             };
             self.say(voter, me, answer);
+            let grant = Grant { voter: id(voter), term, asked: now, has_same_log: its_log == log };
             granted +=
-                usize::from(answer == "yes" && self.process(me).election.on_pre_vote_granted(term, now));
+                usize::from(answer == "yes" && self.process(me).election.on_grant(now, grant, DEFAULTS));
         }
         if self.is_majority(granted) {
             self.ask_for_votes(me, false);

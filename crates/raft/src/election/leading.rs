@@ -1,0 +1,216 @@
+//! The rules of a leader: when it falls silent, when it hands over, and to whom.
+//!
+//! An unfit leader hands over at once. A fit one stays, unless another voter has been clearly better for a while
+//! (`placement`), or its policy is the bully's. An operator's choice overrules the placement.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use bellwether_base::types::{MemberId, Term};
+
+use super::cluster::{Cluster, Voter};
+use super::{Action, Advantage, Condition, Election, Fitness};
+
+/// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
+/// until a node leads.
+pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
+const MAX_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
+
+/// The term that this node leads together with other voters.
+pub(super) struct Office {
+    term: Term,
+    since: Instant,
+    /// The voters that would be better leaders, each with the time since which that holds without a break.
+    rivals: BTreeMap<MemberId, Instant>,
+}
+
+/// The leader of `term` has chosen `to` as the next one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Appointment {
+    pub term: Term,
+    pub to: MemberId,
+    pub by_operator: bool,
+}
+
+/// Why this node is the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    OnlyVoter,
+    Operator,
+    HighestName,
+    LastResort,
+    Priority(u32),
+    Distance(Duration),
+    Handover,
+    Election,
+}
+
+impl Reason {
+    /// The name for programs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Reason::OnlyVoter => "only-voter",
+            Reason::Operator => "operator",
+            Reason::HighestName => "highest-id",
+            Reason::LastResort => "last-resort",
+            Reason::Priority(_) => "priority",
+            Reason::Distance(_) => "distance",
+            Reason::Handover => "handover",
+            Reason::Election => "election",
+        }
+    }
+}
+
+/// Completes "node-1 leads because ...".
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Reason::OnlyVoter => f.write_str("it is the only voter"),
+            Reason::Operator => f.write_str("an operator chose it, which stands until it fails or restarts"),
+            Reason::HighestName => f.write_str("it has the highest name of the voters that can lead"),
+            Reason::LastResort => f.write_str("no voter with a LEADER_PRIORITY above 0 can lead"),
+            Reason::Priority(mine) => {
+                write!(f, "no voter that can lead has a higher LEADER_PRIORITY than its {mine}")
+            }
+            Reason::Distance(mine) => write!(f, "it is nearest to a majority, at {} ms", mine.as_millis()),
+            Reason::Handover => f.write_str("the previous leader handed over to it"),
+            Reason::Election => f.write_str("it won the last election"),
+        }
+    }
+}
+
+impl Election {
+    /// Silences a leader that no majority answers, so that its followers can elect another (`check_quorum`).
+    pub(super) fn check_quorum(&mut self, now: Instant, cluster: &Cluster) {
+        let engine = &cluster.engine;
+        if engine.leads && engine.vote.committed {
+            // A deposed leader must remember itself as the last leader, and not the one before it.
+            self.on_leader_message(now, engine.vote.term, MemberId(engine.vote.voted_for));
+        }
+
+        // A node can lose one term and win the next between two ticks, and must not stay silent then.
+        let office = self.office.take().filter(|office| office.term == engine.term);
+        let new = || Office { term: engine.term, since: now, rivals: BTreeMap::new() };
+        self.office = (engine.leads && !engine.is_alone).then(|| office.unwrap_or_else(new));
+
+        let led_for = self.office.as_ref().map_or(Duration::ZERO, |office| now - office.since);
+        // The followers of a new leader must store its vote before they answer.
+        let first_answers = engine.timing.allow(cluster.vote_time, 2);
+        let unanswered =
+            engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
+        // A leader whose large packets are lost cannot hand over, because no follower has its whole log.
+        self.standing.is_silent = !engine.timing.check_quorum().may_send(unanswered)
+            || self.standing.conditions.holds(Condition::LosesLargePackets);
+    }
+
+    /// A majority follows this node: hands over if another voter should lead.
+    pub(super) fn lead(&mut self, now: Instant, cluster: &Cluster) -> Option<Action> {
+        assert!(cluster.engine.leads, "only the engine makes a leader");
+        let rivals = self.rivals(now, cluster);
+        let since = &mut self.office.as_mut()?.rivals;
+        *since = rivals.iter().map(|(id, _)| (*id, since.get(id).copied().unwrap_or(now))).collect();
+        let lasting = rivals.first().filter(|(id, advantage)| now - since[id] >= advantage.must_last());
+
+        let action = match self.standing.fitness() {
+            Fitness::Able if self.policy.is_bully() => {
+                Action::Transfer(self.bully(now, cluster)?, "which ranks higher")
+            }
+            Fitness::Able => lasting.map(|(to, advantage)| Action::Move(*to, *advantage))?,
+            unfit => Action::Transfer(self.successor(now, cluster)?, unfit.reason_to_hand_over()?),
+        };
+        // During a joint change, the successor may be about to lose its vote.
+        if now < self.transfer_after || cluster.is_joint {
+            return None;
+        }
+
+        self.transfer_after = now + self.transfer_pause;
+        self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
+        Some(action)
+    }
+
+    /// The voters that should lead instead of this node, the best first.
+    fn rivals(&self, now: Instant, cluster: &Cluster) -> Vec<(MemberId, Advantage)> {
+        let Some(placement) = self.placement(now, cluster).filter(|_| !self.is_operators_choice()) else {
+            return Vec::new();
+        };
+        let advantage = |voter: &Voter| {
+            let counts = |it: &Advantage| self.moves_by_distance || matches!(it, Advantage::Priority { .. });
+            placement.advantage_of(voter.id).filter(counts)
+        };
+
+        let better = self.heirs(cluster).filter(|voter| advantage(voter).is_some());
+        let better = self.order(now, cluster, better).into_iter();
+        better.filter_map(|voter| Some((voter.id, advantage(voter)?))).collect()
+    }
+
+    /// The other voters that could lead after a short pause of the writes.
+    pub(super) fn heirs<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> + Clone {
+        cluster.voters.iter().filter(|voter| voter.id != self.me && voter.is_fit && voter.keeps_up)
+    }
+
+    /// The voter with a higher name that could lead at once.
+    fn bully(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
+        self.successor(now, cluster)
+            .filter(|successor| self.comes_first(now, cluster, *successor) == Some(true))
+    }
+
+    /// The voter that should take over from this leader. `None` unless some voter could lead at once.
+    pub(super) fn successor(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
+        let ready = self.order(now, cluster, self.heirs(cluster).filter(|voter| voter.is_caught_up));
+        let first = *ready.first()?;
+        let Some(placement) = self.placement(now, cluster) else { return Some(first.id) };
+
+        // Chance decides which voter has acknowledged the last entry so far. So a better voter is worth the
+        // moment for which the transfer then waits for its entries.
+        let best = placement.best(self.policy.order(self.heirs(cluster)));
+        let successor = best.iter().find(|voter| voter.is_caught_up).or(best.first()).map(|voter| voter.id);
+        assert!(
+            successor.is_some_and(|id| id != self.me),
+            "{first:?} could lead, but {successor:?} was chosen"
+        );
+        successor
+    }
+
+    /// A leader has chosen the next one: this node as the leader, or the leader that hands over to this node.
+    pub(super) fn on_appointment(&mut self, appointment: Appointment) {
+        self.appointment = Some(appointment);
+    }
+
+    fn is_operators_choice(&self) -> bool {
+        self.appointment.is_some_and(|it| it.to == self.me && it.by_operator)
+    }
+
+    /// Why this node leads, provided that it does.
+    pub(super) fn reason(&self, now: Instant, cluster: &Cluster) -> Reason {
+        if cluster.engine.is_alone {
+            return Reason::OnlyVoter;
+        }
+        if self.policy.is_bully() && self.bully(now, cluster).is_none() {
+            return Reason::HighestName;
+        }
+        if self.is_operators_choice() {
+            return Reason::Operator;
+        }
+
+        // As long as a rival waits for its move, only the past explains this leader.
+        if let Some(placement) = self.placement(now, cluster).filter(|_| self.rivals(now, cluster).is_empty())
+        {
+            let mut others = cluster.voters.iter().filter(|voter| voter.id != self.me);
+            if others.clone().any(|voter| placement.defers_to(voter.id)) {
+                return Reason::LastResort;
+            }
+            if others
+                .any(|voter| placement.is_present(voter.id) && placement.priority(voter.id) < self.priority)
+            {
+                return Reason::Priority(self.priority);
+            }
+            if let Some(distance) = placement.outstanding_distance() {
+                return Reason::Distance(distance);
+            }
+        }
+        if self.appointment.is_some_and(|it| it.to == self.me) { Reason::Handover } else { Reason::Election }
+    }
+}

@@ -1,0 +1,249 @@
+//! Finds the voter that would serve best as the leader, under the policy `raft`.
+//!
+//! A write waits for a majority, so a voter is as good as its round trip to the nearest one. For example, with two
+//! voters in each of two regions 20 ms apart, and a fifth one 160 ms away, four voters are 20 ms from a majority, and
+//! the fifth is 160 ms from it. Every node tells the others its round trips and its `LEADER_PRIORITY` with its pings,
+//! so they all arrive at the same order:
+//!
+//! 1. the highest priority;
+//! 2. the shortest round trip to a majority;
+//! 3. the shortest round trip to the last leader, if that was well placed, because its clients are probably there;
+//! 4. the lowest name.
+//!
+//! Round trips that differ only a little count as equal, so on a LAN the names decide.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, MemberId};
+
+use super::cluster::{Cluster, Voter};
+
+/// Round trips are equal within this time, which is more than a busy machine adds, or within a fifth.
+const NOISE: Duration = Duration::from_millis(5);
+/// A move pauses writes, so a leader gives way only to a voter that is this many times nearer to a majority, and
+/// nearer by this time. Jitter does not reach the factor, and a LAN does not reach the time.
+const CLEAR_FACTOR: u32 = 2;
+const CLEAR_GAIN: Duration = Duration::from_millis(10);
+/// The time for which a ping counts. It outlasts the election that follows the sender's crash.
+const PING_LIFE: Duration = Duration::from_secs(5);
+
+/// What a voter says about itself.
+#[derive(Clone, Debug)]
+pub(super) struct Candidacy {
+    pub priority: u32,
+    /// The round trips to the voters that answer it.
+    pub distances: BTreeMap<MemberId, Duration>,
+}
+
+/// The reason why another voter should lead instead of this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Advantage {
+    Priority { its: u32, mine: u32 },
+    Distance { its: Duration, mine: Duration },
+}
+
+impl Advantage {
+    /// The time for which it must last, so that neither a node in a crash loop nor a passing congestion gets a move.
+    pub(super) fn must_last(self) -> Duration {
+        match self {
+            Advantage::Priority { .. } => Duration::from_secs(5),
+            Advantage::Distance { .. } => Duration::from_secs(10),
+        }
+    }
+}
+
+impl fmt::Display for Advantage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Advantage::Priority { its, mine } => {
+                write!(f, "because its LEADER_PRIORITY is {its}, and this node's is {mine}")
+            }
+            Advantage::Distance { its, mine } => {
+                write!(
+                    f,
+                    "because it is {} ms from a majority, and this node {} ms",
+                    its.as_millis(),
+                    mine.as_millis()
+                )
+            }
+        }
+    }
+}
+
+/// The latest pings of the other voters.
+pub(super) struct Pings {
+    started: Instant,
+    heard: BTreeMap<MemberId, Instant>,
+    candidacies: BTreeMap<MemberId, (Instant, Candidacy)>,
+}
+
+impl Pings {
+    pub fn new(started: Instant) -> Self {
+        Self { started, heard: BTreeMap::new(), candidacies: BTreeMap::new() }
+    }
+
+    pub fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
+        self.heard.retain(|_, at| now - *at <= PING_LIFE);
+        self.candidacies.retain(|_, (at, _)| now - *at <= PING_LIFE);
+
+        self.heard.insert(from, now);
+        self.candidacies.extend(candidacy.map(|candidacy| (from, (now, candidacy))));
+    }
+
+    fn candidacy(&self, now: Instant, voter: MemberId) -> Option<&Candidacy> {
+        let (at, candidacy) = self.candidacies.get(&voter)?;
+        (now - *at <= PING_LIFE).then_some(candidacy)
+    }
+
+    pub fn priority(&self, now: Instant, voter: MemberId) -> u32 {
+        self.candidacy(now, voter).map_or(DEFAULT_LEADER_PRIORITY, |candidacy| candidacy.priority)
+    }
+}
+
+/// The voters' priorities and distances at one moment.
+pub(super) struct Placement<'a> {
+    pub now: Instant,
+    pub me: MemberId,
+    pub my_priority: u32,
+    pub last_leader: Option<MemberId>,
+    pub pings: &'a Pings,
+    pub cluster: &'a Cluster,
+}
+
+/// The decisions.
+impl Placement<'_> {
+    /// Sorts voters that are in the order of their names.
+    pub fn order<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
+        // "About equal" is not transitive, so a comparison function would not be a total order.
+        let mut ordered = Vec::with_capacity(voters.len());
+        while let Some(best) = self.best(voters.clone()).first().copied() {
+            voters.retain(|voter| voter.id != best.id);
+            ordered.push(best);
+        }
+        assert!(voters.is_empty(), "some voter is always the best: {voters:?}");
+        ordered
+    }
+
+    /// Those of these voters between which only the names can decide.
+    pub fn best<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
+        let rank = |voter: &Voter| (self.is_present(voter.id), self.priority(voter.id));
+        let highest = voters.iter().map(|voter| rank(voter)).max();
+        voters.retain(|voter| Some(rank(voter)) == highest);
+
+        let nearest = keep_nearest(&mut voters, |voter| self.to_majority(voter.id));
+
+        // A badly placed leader says nothing about the clients: it may only have had the lowest name.
+        let was_badly_placed = |leader: &MemberId| {
+            self.to_majority(*leader).zip(nearest).is_some_and(|(its, nearest)| is_clearly_less(nearest, its))
+        };
+        if let Some(leader) = self.last_leader.filter(|leader| !was_badly_placed(leader)) {
+            keep_nearest(&mut voters, |voter| self.between(voter.id, leader));
+        }
+        voters
+    }
+
+    /// Whether this node is the first of these candidates for a better reason than its name.
+    pub fn is_favourite(&self, mut candidates: Vec<&Voter>) -> bool {
+        candidates.retain(|voter| self.is_present(voter.id));
+        let (all, best) = (candidates.len(), self.best(candidates));
+        best.len() < all && best[0].id == self.me
+    }
+
+    /// Whether this node has priority 0, and another voter that runs has not.
+    pub fn is_last_resort(&self) -> bool {
+        self.cluster.voters.iter().any(|voter| self.is_present(voter.id) && self.defers_to(voter.id))
+    }
+
+    /// Whether this node may lead only if that voter cannot.
+    pub fn defers_to(&self, voter: MemberId) -> bool {
+        self.my_priority == 0 && self.priority(voter) > 0
+    }
+
+    /// The reason why this voter is clearly a better leader than this node, if it is.
+    pub fn advantage_of(&self, voter: MemberId) -> Option<Advantage> {
+        let (its, mine) = (self.priority(voter), self.my_priority);
+        // A voter that reaches no majority would lose the election. An older version does not say.
+        let is_cut_off = self.candidacy(voter).is_some() && self.to_majority(voter).is_none();
+        if its < mine || is_cut_off || !self.is_present(voter) {
+            return None;
+        }
+        if its > mine {
+            return Some(Advantage::Priority { its, mine });
+        }
+
+        let (its, mine) = self.to_majority(voter).zip(self.to_majority(self.me))?;
+        is_clearly_less(its, mine).then_some(Advantage::Distance { its, mine })
+    }
+
+    /// This node's round trip to a majority, if no voter of its priority is nearer and some voter is clearly farther.
+    pub fn outstanding_distance(&self) -> Option<Duration> {
+        let mine = self.to_majority(self.me)?;
+        let equals = self.cluster.voters.iter().filter(|voter| self.priority(voter.id) == self.my_priority);
+        let theirs: Vec<Duration> = equals.filter_map(|voter| self.to_majority(voter.id)).collect();
+        let is_nearest = theirs.iter().all(|its| is_about_as_short(mine, *its));
+        (is_nearest && theirs.iter().any(|its| is_clearly_less(mine, *its))).then_some(mine)
+    }
+}
+
+/// The facts.
+impl Placement<'_> {
+    /// False if the voter has sent no ping for a long time, so that it is probably down.
+    pub fn is_present(&self, voter: MemberId) -> bool {
+        let heard = self.pings.heard.get(&voter).unwrap_or(&self.pings.started);
+        voter == self.me || self.now - *heard <= PING_LIFE
+    }
+
+    fn candidacy(&self, voter: MemberId) -> Option<&Candidacy> {
+        self.pings.candidacy(self.now, voter)
+    }
+
+    pub fn priority(&self, voter: MemberId) -> u32 {
+        if voter == self.me { self.my_priority } else { self.pings.priority(self.now, voter) }
+    }
+
+    /// The round trip as `from` measures it. `None` unless `to` answers.
+    fn distance(&self, from: MemberId, to: &Voter) -> Option<Duration> {
+        match from {
+            _ if from == to.id => Some(Duration::ZERO),
+            _ if from == self.me => to.distance.filter(|_| to.answers_pings),
+            _ => self.candidacy(from)?.distances.get(&to.id).copied(),
+        }
+    }
+
+    /// The round trip between two voters, as either of them knows it, even if one of them has just stopped.
+    fn between(&self, a: MemberId, b: MemberId) -> Option<Duration> {
+        let known = |from: MemberId, to: MemberId| {
+            let to = self.cluster.voter(to)?;
+            self.distance(from, to).or(to.distance.filter(|_| from == self.me))
+        };
+        known(a, b).into_iter().chain(known(b, a)).min()
+    }
+
+    /// The round trip from this voter to the farthest member of its nearest majority.
+    fn to_majority(&self, voter: MemberId) -> Option<Duration> {
+        let voters = &self.cluster.voters;
+        let mut distances: Vec<Duration> = voters.iter().filter_map(|to| self.distance(voter, to)).collect();
+        distances.sort();
+        distances.get(voters.len() / 2).copied()
+    }
+}
+
+fn is_about_as_short(time: Duration, shortest: Duration) -> bool {
+    time <= shortest + NOISE.max(shortest / 5)
+}
+
+fn is_clearly_less(less: Duration, more: Duration) -> bool {
+    less * CLEAR_FACTOR <= more && less + CLEAR_GAIN <= more
+}
+
+/// Drops the voters that are known to be farther than the nearest one, and returns the distance of that one. A voter
+/// without measurements stays, so that older versions, which know only the names, keep their turns.
+fn keep_nearest(voters: &mut Vec<&Voter>, distance: impl Fn(&Voter) -> Option<Duration>) -> Option<Duration> {
+    let shortest = voters.iter().filter_map(|voter| distance(voter)).min()?;
+    voters.retain(|voter| distance(voter).is_none_or(|its| is_about_as_short(its, shortest)));
+    Some(shortest)
+}
