@@ -108,7 +108,8 @@ class Bellwether(Cluster):
 
     def prepare(self):
         hosts = [f"--host={self.hosts.far(i)}" for i in self.hosts.all]
-        subprocess.run([os.environ["BELLWETHER"], "certs", *hosts], cwd=self.directory, check=True, capture_output=True)
+        command = [os.environ["BELLWETHER"], "certs", *hosts, *(f"--node=node-{i + 1}" for i in self.hosts.all)]
+        subprocess.run(command, cwd=self.directory, check=True, capture_output=True)
         (self.directory / "secret").write_text(os.urandom(20).hex())
         (self.directory / "secret").chmod(0o600)
 

@@ -105,9 +105,13 @@ pub async fn run_in(mut config: Config, world: World, stop: impl Future<Output =
                 return Ok(());
             }
         };
-        match run_once(&node, ports, &world, stop.as_mut()).await? {
+        let classify = |error: anyhow::Error| match node.has_lost_the_only_directory() {
+            true => OnlyDirectoryLost(format!("{error:#}")).into(),
+            false => error,
+        };
+        match run_once(&node, ports, &world, stop.as_mut()).await.map_err(classify)? {
             End::Stopped => return Ok(()),
-            End::StartAfresh => node.close().await?,
+            End::StartAfresh => node.close().await.map_err(|error| classify(error.into()))?,
         }
         tracing::info!("Starting again");
     }
@@ -276,7 +280,7 @@ async fn run_once(
     let mut running = pin!(node.run());
     let end = tokio::select! { biased;
         () = node.until_damaged() => End::StartAfresh,
-        exit = &mut running => return ended(node, exit, End::StartAfresh),
+        exit = &mut running => return ended(exit, End::StartAfresh),
         served = &mut serving => return Err(served.err().map_or_else(|| anyhow::anyhow!("the server ended"), Into::into)),
         () = stop => {
             tracing::info!("Stopping: draining requests");
@@ -298,7 +302,7 @@ async fn run_once(
         }
     };
     tokio::select! { biased;
-        exit = &mut running => return ended(node, exit, end),
+        exit = &mut running => return ended(exit, end),
         drained = draining => drained?,
     }
     node.stop().await;
@@ -315,10 +319,9 @@ async fn run_once(
 pub struct OnlyDirectoryLost(String);
 
 /// `wanted` is the end for a node that could start again. A node that was told to stop does not.
-fn ended(node: &Node, exit: Exit, wanted: End) -> anyhow::Result<End> {
+fn ended(exit: Exit, wanted: End) -> anyhow::Result<End> {
     match exit {
         Exit::StartAfresh => Ok(wanted),
-        Exit::Failed(why) if node.has_lost_the_only_directory() => Err(OnlyDirectoryLost(why).into()),
         Exit::Failed(why) => Err(anyhow::anyhow!(why)),
     }
 }

@@ -136,9 +136,11 @@ impl Election {
         let Some(placement) = self.placement(now, cluster).filter(|_| !self.is_operators_choice()) else {
             return Vec::new();
         };
+        // A leader that was handed its office is where it was meant to be.
+        let failed = self.predecessor.filter(|_| self.appointment.is_none_or(|it| it.to != self.me));
         let advantage = |voter: &Voter| {
             let counts = |it: &Advantage| self.moves_by_distance || matches!(it, Advantage::Priority { .. });
-            placement.advantage_of(voter.id).filter(counts)
+            placement.advantage_of(voter.id, failed).filter(counts)
         };
 
         let better = self.heirs(cluster).filter(|voter| advantage(voter).is_some());

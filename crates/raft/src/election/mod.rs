@@ -148,6 +148,8 @@ struct Election {
     announced: Option<MemberId>,
 
     office: Option<Office>,
+    /// The other node that led before the last leader.
+    predecessor: Option<MemberId>,
     /// The last transfer from or to this node, until another node leads.
     appointment: Option<Appointment>,
     /// The earliest time of the next transfer, and the pause after that one.
@@ -175,6 +177,7 @@ impl Election {
             defers_since: None,
             announced: None,
             office: None,
+            predecessor: None,
             appointment: None,
             transfer_after: now,
             transfer_pause: TRANSFER_PAUSE,
@@ -250,6 +253,7 @@ impl Election {
         }
 
         if leader.is_some() {
+            self.predecessor = if leader == self.last_leader { self.predecessor } else { self.last_leader };
             (self.last_leader, self.announced, self.defers_since) = (leader, None, None);
             self.tie_break = TieBreak::default();
             let heard_at = if engine.leads { now } else { self.standing.heard_at() };

@@ -42,8 +42,16 @@ pub(super) struct Candidacy {
 /// The reason why another voter should lead instead of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advantage {
-    Priority { its: u32, mine: u32 },
-    Distance { its: Duration, mine: Duration },
+    Priority {
+        its: u32,
+        mine: u32,
+    },
+    Distance {
+        its: Duration,
+        mine: Duration,
+    },
+    /// It is beside the leader that has failed, and no farther from a majority.
+    Site,
 }
 
 impl Advantage {
@@ -51,7 +59,7 @@ impl Advantage {
     pub(super) fn must_last(self) -> Duration {
         match self {
             Advantage::Priority { .. } => Duration::from_secs(5),
-            Advantage::Distance { .. } => Duration::from_secs(10),
+            Advantage::Distance { .. } | Advantage::Site => Duration::from_secs(10),
         }
     }
 }
@@ -59,6 +67,9 @@ impl Advantage {
 impl fmt::Display for Advantage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Advantage::Site => {
+                f.write_str("because it is in the last leader's site, and as near to a majority")
+            }
             Advantage::Priority { its, mine } => {
                 write!(f, "because its LEADER_PRIORITY is {its}, and this node's is {mine}")
             }
@@ -163,8 +174,9 @@ impl Placement<'_> {
         self.my_priority == 0 && self.priority(voter) > 0
     }
 
-    /// The reason why this voter is clearly a better leader than this node, if it is.
-    pub fn advantage_of(&self, voter: MemberId) -> Option<Advantage> {
+    /// The reason why this voter is clearly a better leader than this node, if it is. `failed` is the leader after
+    /// whose failure this node was elected.
+    pub fn advantage_of(&self, voter: MemberId, failed: Option<MemberId>) -> Option<Advantage> {
         let (its, mine) = (self.priority(voter), self.my_priority);
         // A voter that reaches no majority would lose the election. An older version does not say.
         let is_cut_off = self.candidacy(voter).is_some() && self.to_majority(voter).is_none();
@@ -176,7 +188,15 @@ impl Placement<'_> {
         }
 
         let (its, mine) = self.to_majority(voter).zip(self.to_majority(self.me))?;
-        is_clearly_less(its, mine).then_some(Advantage::Distance { its, mine })
+        if is_clearly_less(its, mine) {
+            return Some(Advantage::Distance { its, mine });
+        }
+
+        // The first candidate does not always win, and the clients would then stay a round trip away for good. The
+        // failed leader itself has no such claim, or it would interrupt an equally good leader at each return.
+        let failed = failed.filter(|failed| *failed != voter && is_about_as_short(its, mine))?;
+        let (its, mine) = self.between(voter, failed).zip(self.between(self.me, failed))?;
+        is_clearly_less(its, mine).then_some(Advantage::Site)
     }
 
     /// This node's round trip to a majority, if no voter of its priority is nearer and some voter is clearly farther.

@@ -120,6 +120,23 @@ fn a_successor_is_near_a_majority_and_near_a_well_placed_leader() {
 }
 
 #[test]
+fn a_leader_that_won_in_another_site_hands_back_to_a_neighbour_of_the_failed_one() {
+    let after = |failed, me, places: &[u64]| {
+        let mut leader = leader(me, places, &vec![1; places.len()]);
+        leader.election.predecessor = Some(MemberId(failed));
+        leader
+    };
+    assert_eq!(after(2, 4, &REGIONS).hands_over_to(), Some(3));
+    assert_eq!(after(2, 3, &REGIONS).hands_over_to(), None, "it is that neighbour");
+    assert_eq!(after(1, 4, &REGIONS).hands_over_to(), None, "the failed leader had none");
+    assert_eq!(after(1, 2, &[0, 40, 80]).hands_over_to(), None);
+
+    let mut handed_back = after(4, 3, &REGIONS);
+    handed_back.election.on_appointment(Appointment { term: 0, to: MemberId(3), by_operator: false });
+    assert_eq!(handed_back.hands_over_to(), None, "it would go back and forth");
+}
+
+#[test]
 fn only_a_voter_that_is_better_than_others_skips_the_random_wait() {
     let waits = |me, places: &[u64], priorities: &[u32]| {
         Node::among(me, Raft, places, priorities).led_by(2).campaigns_after() - LEASE
