@@ -9,9 +9,12 @@ import { makeChecker } from "./checker.js";
 import { makeFaultButtons } from "./faults.js";
 import { makeLessons } from "./lessons.js";
 import { makeLinks } from "./links.js";
-import { makeHeading } from "./overview.js";
+import { makeLog } from "./log.js";
+import { logPanel, makeHeading, panel } from "./overview.js";
 import { healEverything } from "./repair.js";
 import { makeScissors } from "./scissors.js";
+import { makeSlowElection } from "./slow-election.js";
+import { makeStory } from "./story.js";
 
 const LOOK_EVERY_MS = 1000;
 const STATES = { running: "running", paused: "paused", ended: "not running" };
@@ -21,10 +24,14 @@ export function makeLabScreen(section, ring) {
   const links = makeLinks();
   const lessons = makeLessons();
   const checker = makeChecker(ring.showOtherCluster);
+  const slowElection = makeSlowElection(ring);
+  const log = makeLog();
+  const story = makeStory();
   const cards = el("ul", { class: "rows lab-nodes" });
   const ringPlace = el("div", { class: "ring-place" });
   let nodes = [];
   ring.isCut = links.isCut;
+  ring.delayOf = links.delayOf;
   makeScissors(
     ring.picture,
     // On the other screen, the picture has no scissors.
@@ -41,6 +48,8 @@ export function makeLabScreen(section, ring) {
         "div",
         { class: "stack" },
         ringPlace,
+        slowElection.element,
+        logPanel(log),
         el(
           "div",
           { class: "title-row" },
@@ -53,6 +62,7 @@ export function makeLabScreen(section, ring) {
         "div",
         { class: "stack" },
         lessons.element,
+        panel("Events", story),
         group("Members", "Kill the leader, and the others elect a new one. That needs a majority.", cards),
         links.element,
       ),
@@ -110,7 +120,7 @@ export function makeLabScreen(section, ring) {
       look();
     },
     update() {
-      for (const part of [heading, ring, links, lessons]) part.update();
+      for (const part of [heading, ring, slowElection, log, story, links, lessons]) part.update();
       draw();
     },
   };

@@ -191,7 +191,10 @@ export function makeLinks() {
 
   const isCut = (from, to) => Boolean(known.get(from)?.get(to)?.send?.cut);
 
-  return { element, look, update, isolate, cut, heal, isCut };
+  const delayOf = (from, to) =>
+    (known.get(from)?.get(to)?.send?.delayMs ?? 0) + (known.get(to)?.get(from)?.receive?.delayMs ?? 0);
+
+  return { element, look, update, isolate, cut, heal, isCut, delayOf };
 }
 
 /** Whether a link, as a member reports it, has faults in one of its directions. */

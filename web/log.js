@@ -11,7 +11,8 @@ const MAX_COLUMNS = 24;
 /** The narrowest column that has room for an index of five digits. */
 const COLUMN_PX = 36;
 const NAME_PX = 80;
-const CUT_STAYS_MS = 30_000;
+/** Long enough to read the question of a lesson, and to answer it. */
+const CUT_STAYS_MS = 60_000;
 /** Columns before the first entry that is struck out. */
 const BEFORE_CUT = 4;
 /** Entries of a member that the page remembers: members send only the last ones. */
@@ -20,23 +21,34 @@ const REMEMBERED = 600;
 /** By the member's name: its entries by index, and those that are struck out. */
 const logs = new Map();
 const cut = new Map();
+/** The entries that some member has reported as committed, by index. */
+const committed = new Map();
 
 on("node", ({ name, says }) => {
   if (!logs.has(name)) logs.set(name, new Map());
   const known = logs.get(name);
   const told = new Map(says.log.map((entry) => [entry[0], entry]));
-  const gone = [...known.values()].filter(([index, term]) => {
-    const other = told.get(index);
-    return index > says.lastLogIndex || (other && other[1] !== term);
-  });
+  for (const [index, entry] of told) if (index <= says.commitIndex) committed.set(index, entry);
+  // A member that catches up may skip past its overwritten entries between two reports. But whatever it has
+  // committed is what the others have committed.
+  const current = (index) => told.get(index) ?? (index <= says.commitIndex ? committed.get(index) : undefined);
+  const gone = [...known.values()].filter(
+    ([index, term]) => index > says.lastLogIndex || (current(index)?.[1] ?? term) !== term,
+  );
   for (const [index] of gone) known.delete(index);
+  for (const [index] of gone) if (index <= says.lastLogIndex) known.set(index, current(index));
   for (const [index, entry] of told) known.set(index, entry);
-  while (known.size > REMEMBERED) known.delete(known.keys().next().value);
+  // The columns stay at the entries that are struck out, so their neighbours must stay, too.
+  if (members().every((member) => struckOut(member.name).length === 0)) [known, committed].forEach(forgetOldest);
   const until = now() + CUT_STAYS_MS;
   cut.set(name, [...struckOut(name), ...gone.map(([index, term]) => ({ index, term, until }))]);
 });
 
-on("reset", () => [logs, cut].forEach((memory) => memory.clear()));
+function forgetOldest(entries) {
+  while (entries.size > REMEMBERED) entries.delete(entries.keys().next().value);
+}
+
+on("reset", () => [logs, cut, committed].forEach((memory) => memory.clear()));
 
 /** The entries that a new leader has overwritten a moment ago. */
 function struckOut(name) {

@@ -28,17 +28,7 @@ export function makeClusterScreen(section, ring) {
       ringPlace,
       el("div", { class: "stack" }, panel("State of each member", views), panel("The last two minutes", charts)),
     ),
-    panel(
-      "The Raft log",
-      log,
-      "Each column is one index. The number is the term of the entry. ",
-      el("span", { class: "sample committed term-0" }, "Filled"),
-      ": committed, which means that a majority has it. ",
-      el("span", { class: "sample open term-0" }, "Outlined"),
-      ": not committed, and may still be lost. ",
-      el("s", {}, "Struck out"),
-      ": overwritten by a new leader.",
-    ),
+    logPanel(log),
     el("div", { class: "columns even" }, panel("Elections", elections), panel("Events", story)),
   );
 
@@ -65,7 +55,21 @@ export function makeHeading() {
   return { element, update };
 }
 
-function panel(title, part, ...explanation) {
+export function logPanel(log) {
+  return panel(
+    "The Raft log",
+    log,
+    "Each column is one index. The number is the term of the entry. ",
+    el("span", { class: "sample committed term-0" }, "Filled"),
+    ": committed, which means that a majority has it. ",
+    el("span", { class: "sample open term-0" }, "Outlined"),
+    ": not committed, and may still be lost. ",
+    el("s", {}, "Struck out"),
+    ": overwritten by a new leader.",
+  );
+}
+
+export function panel(title, part, ...explanation) {
   return el(
     "section",
     { class: "panel" },

@@ -36,7 +36,7 @@ export function makeRing() {
 
   const isLost = (from, to) => ring.isCut(from.name, to) || misses(from.says, to);
   on("messages", (from, messages) => {
-    traffic.sent(from.name, messages, (to) => isLost(from, to));
+    if (!ring.isReplaying) traffic.sent(from.name, messages, (to) => isLost(from, to));
     if (from.says.role !== "leader") return;
     for (const { to } of messages) if (!isLost(from, to)) beginWait(to);
   });
@@ -59,14 +59,14 @@ export function makeRing() {
       all,
       ({ name }) => name,
       makeNode,
-      (group, node) => updateNode(group, node, places, all),
+      (group, node) => updateNode(group, node, places, all, ring.isReplaying || traffic.awaitsVotes(node.name)),
     );
     reconcile(
       links,
       pairs(all),
       ({ key }) => key,
       makeLink,
-      (line, pair) => updateLink(line, pair, places, ring.isCut(pair.from.name, pair.to.name)),
+      (line, pair) => updateLink(line, pair, places, ring),
     );
     // With more members, only the leader's links have room for a label.
     const labelled = lines().filter(({ from, to }) => all.length <= 3 || [from, to].includes(leader()?.name));
@@ -75,7 +75,7 @@ export function makeRing() {
       labelled,
       ({ from, to }) => `${from}\n${to}`,
       () => svg("text", { class: "aside round-trip" }),
-      updateRoundTrip,
+      (label, line) => updateRoundTrip(label, line, ring),
     );
     menus.update(all, ring.buttonsOf, (name) => {
       const { x, y, size } = places.get(name);
@@ -111,7 +111,11 @@ export function makeRing() {
     if (!other) cities.picture.remove();
     else if (!cities.picture.isConnected) frames.append(cities.picture);
   };
-  const ring = { element, picture, lines, update, showOtherCluster };
+  const ring = { element, picture, lines, update, showOtherCluster, repeat: traffic.repeat };
+  /** True while a past election is drawn instead of the present messages. */
+  ring.isReplaying = false;
+  /** The delay of log entries from one member to the other, in milliseconds. Only the laboratory knows that. */
+  ring.delayOf = () => 0;
   /** Whether the link from one member to the other is cut. Only the laboratory knows that. */
   ring.isCut = () => false;
   /** The buttons of a member, as an element. Only the laboratory has some. */
@@ -161,14 +165,16 @@ function makeNode() {
   );
 }
 
-function updateNode(group, node, places, all) {
+/** A leader that `awaitsVotes` is still drawn as a candidate, so that the crown does not come before its cause. */
+function updateNode(group, node, places, all, awaitsVotes) {
   const { x, y, size } = places.get(node.name);
   const isHere = isReached(node);
   const says = node.says;
-  const role = isHere ? roleOf(node) : "unreachable";
+  const isEarly = isHere && awaitsVotes && roleOf(node) === "leader";
+  const role = isEarly ? "candidate" : isHere ? roleOf(node) : "unreachable";
   const [timer, body, crown, name, roleText, termBack, termText, aside, title] = group.children;
   setAttribute(group, "transform", `translate(${x} ${y})`);
-  setAttribute(group, "class", `node ${isHere ? says.role : "away"}`);
+  setAttribute(group, "class", `node ${isEarly ? "candidate" : isHere ? says.role : "away"}`);
   setAttribute(timer, "r", size + TIMER_GAP);
   setAttribute(body, "r", size);
   setAttribute(crown, "transform", `translate(0 ${-size - 3})`);
@@ -220,7 +226,9 @@ function makeLink() {
 }
 
 /** The half that belongs to `from`. A cut link ends before the middle, at a bar. */
-function updateLink(line, { from, to }, places, isCut) {
+function updateLink(line, { from, to }, places, ring) {
+  const isCut = ring.isCut(from.name, to.name);
+  const isSlow = ring.delayOf(from.name, to.name) > 0;
   const start = places.get(from.name);
   const end = places.get(to.name);
   const [dx, dy] = [end.x - start.x, end.y - start.y];
@@ -230,11 +238,11 @@ function updateLink(line, { from, to }, places, isCut) {
   const way = `M${start.x} ${start.y}L${x} ${y}`;
   setAttribute(line, "d", isCut ? `${way}M${x - bar * dy} ${y + bar * dx}L${x + bar * dy} ${y - bar * dx}` : way);
   const state = isReached(from) ? (misses(from.says, to.name) ? "broken" : "fine") : "unknown";
-  setAttribute(line, "class", isCut ? "broken cut" : state);
+  setAttribute(line, "class", isCut ? "broken cut" : isSlow ? `${state} slow` : state);
 }
 
 /** The label is beside the middle of the link, on the side away from the middle of the picture. */
-function updateRoundTrip(label, { from, to, start, end }) {
+function updateRoundTrip(label, { from, to, start, end }, ring) {
   const measured = (one, other) =>
     isReached(member(one)) ? member(one).says.members.find(({ nodeId }) => nodeId === other)?.roundTripMs : null;
   const time = measured(from, to) ?? measured(to, from) ?? null;
@@ -242,7 +250,10 @@ function updateRoundTrip(label, { from, to, start, end }) {
   const angle = Math.atan2(y - HEIGHT / 2, x - WIDTH / 2) || Math.PI / 2;
   setAttribute(label, "x", x + 52 * Math.cos(angle));
   setAttribute(label, "y", y + 30 * Math.sin(angle));
-  setText(label, time === null ? "" : millis(time));
+  // Pings pass the laboratory's delay, so the measured round trip does not show it.
+  const delay = Math.max(ring.delayOf(from, to), ring.delayOf(to, from));
+  setText(label, delay > 0 ? `${millis(delay)} delay` : time === null ? "" : millis(time));
+  label.classList.toggle("slow", delay > 0);
 }
 
 /**

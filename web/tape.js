@@ -8,7 +8,7 @@ import { setClock } from "./time.js";
 import { setForesight } from "./timers.js";
 
 /** Requests for votes further apart belong to two elections. */
-const QUIET_MS = 1000;
+export const QUIET_MS = 1000;
 /** The time before an election that is shown, too. */
 const LEAD_MS = 300;
 
@@ -137,7 +137,8 @@ function changeOf(event, data, { nodeId, leaderId }) {
   return told?.deed === "follows" ? { role: "follower", term: told.term, leaderId: told.who } : null;
 }
 
-function describe({ event, data, name, url }) {
+/** An event of an election, in words. */
+export function describe({ event, data, name, url }) {
   const who = name ?? url;
   if (event === "gone") return `${who} is unreachable.`;
   if (event === "told") return `${who}: ${data.line}`;

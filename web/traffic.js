@@ -30,6 +30,8 @@ export function makeTraffic(layer, placeOf) {
   const dots = new Set();
   /** When the last dot of each way began. */
   const begun = new Map();
+  /** When the last vote that is drawn reaches each candidate. */
+  const votesArrive = new Map();
   const counts = [];
   const legend = el("ul", { class: "legend", "aria-label": "Messages between members" });
 
@@ -43,12 +45,18 @@ export function makeTraffic(layer, placeOf) {
   /** When the last dot on this way began, or long ago. */
   const lastOn = (from, to) => begun.get(`${from}\n${to}`) ?? -Infinity;
 
+  const awaitsVotes = (name) => performance.now() < (votesArrive.get(name) ?? 0);
+
   const launch = (from, to, kind, begin = performance.now(), isLost = false) => {
-    if (begin - lastOn(from, to) < GAP_MS || dots.size >= MAX_DOTS) return;
+    // An election matters more than the heartbeats that fill the picture.
+    const isRoutine = kind === "entries" || kind === "heartbeat";
+    if (isRoutine && (begin - lastOn(from, to) < GAP_MS || dots.size >= MAX_DOTS || awaitsVotes(from))) return;
+    if (dots.size >= 2 * MAX_DOTS) return;
     if (isCalm.matches || document.hidden || !layer.checkVisibility()) return;
     const [start, end] = [placeOf(from), placeOf(to)];
     if (!start || !end) return;
     begun.set(`${from}\n${to}`, begin);
+    if (kind === "granted") votesArrive.set(to, Math.max(votesArrive.get(to) ?? 0, begin + TRAVEL_MS));
     const shape = svg("path", { class: `dot ${kind}`, d: KINDS[kind].path, visibility: "hidden" });
     layer.append(shape);
     dots.add({ shape, begin, end: isLost ? 0.5 : 1, ...track(start, end) });
@@ -74,6 +82,10 @@ export function makeTraffic(layer, placeOf) {
 
   return {
     legend,
+    /** Whether a vote for this member is still on its way in the picture, although the real one has arrived. */
+    awaitsVotes,
+    /** Draws one message of a past election. */
+    repeat: (from, to, kind) => launch(from, to, kind),
     /** `isLost(to)` says whether that member does not answer. Then the dot ends halfway. */
     sent(from, messages, isLost) {
       for (const { to, kind, count: amount } of messages) {
@@ -98,6 +110,7 @@ export function makeTraffic(layer, placeOf) {
       for (const { shape } of dots) shape.remove();
       dots.clear();
       begun.clear();
+      votesArrive.clear();
     },
     updateRates() {
       const oldest = performance.now() - RATE_WINDOW_MS;

@@ -4,9 +4,8 @@
 //! signals that this process gets, and its exit code becomes the exit code of this process.
 //!
 //! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
-//! own. [`guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
+//! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
 
-mod guard;
 mod signals;
 mod terminal;
 
@@ -16,6 +15,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use bellwether_base::env::guard::Guard;
 use bellwether_client::Error;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group,
@@ -25,7 +25,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use self::guard::Guard;
 pub use self::signals::Signals;
 use self::terminal::Terminal;
 use super::{Failure, output};

@@ -1,4 +1,6 @@
-//! `bellwether lab`: plays lessons, each on its own cluster.
+//! `bellwether lab`: plays lessons, each on its own cluster, or grades a student's node.
+
+mod grade;
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -51,6 +53,8 @@ enum LabAction {
         #[command(flatten)]
         port: PortArg,
     },
+    /// Test your own node: start three copies of a command, break them, and explain what goes wrong
+    Grade(grade::Grade),
 }
 
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -75,6 +79,7 @@ impl Lab {
                 let audience = Audience::Reader { requests };
                 endpoints::run(Call::Read, play_lesson(&lesson, port, record.as_deref(), audience))
             }
+            LabAction::Grade(grade) => grade.run(),
             LabAction::Check { lessons, port: PortArg { port } } => {
                 check(if lessons.is_empty() { lessons::names() } else { lessons }, port)
             }

@@ -36,6 +36,7 @@ mod etcd_sockets;
 mod etcd_watch;
 mod faults;
 mod forwarding;
+mod grade;
 mod hostile;
 mod http_contract;
 mod http_idempotency;

@@ -76,7 +76,7 @@ impl Cluster {
 }
 
 /// Finds `count` free ports in a row, and returns the first.
-fn free_ports(count: u16) -> u16 {
+pub(crate) fn free_ports(count: u16) -> u16 {
     loop {
         let first = rand::rng().random_range(PORTS);
         if (first..first + count).try_for_each(check_free).is_ok() {

@@ -69,6 +69,7 @@ impl Exchange {
                 format!("{node}{role} returned {key} = {}", json["value"])
             }
             ("GET", Some(key), 404) => format!("{node} has no key {key}"),
+            ("GET", Some(key), 503) => format!("{node} could not answer the read of {key}{}", why(&json)),
             ("PUT", Some(key), 200) => {
                 format!("{node} acknowledged {key} = {}{}", json["value"], when(query))
             }

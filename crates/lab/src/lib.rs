@@ -7,10 +7,13 @@
 //! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
 //! (`session::lab`), and their requests in the HTTP API (`lab`).
+//!
+//! [`grade`] breaks a student's own node instead, from outside.
 
 pub mod cluster;
 mod election;
 pub mod explain;
+pub mod grade;
 pub mod player;
 pub mod record;
 mod two_leaders;

@@ -14,6 +14,7 @@ mod tls;
 mod tokens;
 mod validate;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -67,6 +68,8 @@ pub struct Config {
     /// `PEERS`: the other nodes as `http://host:port` without a trailing slash, or with `https` if this node
     /// uses TLS.
     pub peers: Vec<String>,
+    /// `PEER_IDS`: the members that are reached only at their URLs in `PEERS`.
+    pub fixed_peers: BTreeMap<MemberName, String>,
     /// `JOIN`: true if the peers belong to a running cluster that this node must join.
     pub joins: bool,
     /// `AUTOPILOT`

@@ -52,11 +52,15 @@ use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::jumping_clock::JumpingClock;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_raft::election::Condition;
+use bellwether_raft::events::EventKind;
 use bellwether_raft::network::faults::Faults;
 use bellwether_raft::network::pool::PeerRefusal;
 use bellwether_raft::{Consensus, Options, election};
 use bellwether_store::Store;
 use bellwether_wal::Log;
+
+/// The time in which the streams of events look at a node twice.
+const LAST_EVENT: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// How often it is looked whether something has ended this node.
 const FAILURE_CHECK: Duration = Duration::from_millis(200);
@@ -229,6 +233,7 @@ impl Node {
             let exit = self.exit_for_storage().unwrap_or(exit);
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
+                self.tell_of_lab_fault(why).await;
             }
             tasks.0.shutdown().await;
             self.stop().await;
@@ -243,6 +248,15 @@ impl Node {
                 exit => exit,
             }
         })
+    }
+
+    /// If a fault of the laboratory has ended this node, the page gets the cause as a last event.
+    async fn tell_of_lab_fault(&self, why: &str) {
+        let Some(running) = self.shared.running.get().filter(|_| self.shared.disk_faults.struck() > 0) else {
+            return;
+        };
+        running.consensus.events().note(EventKind::Line(format!("Disk failure! {why}")));
+        tokio::time::sleep(LAST_EVENT).await;
     }
 
     /// The end that the storage calls for, if any. Consensus reports a failure of the storage in its own terms, and
@@ -452,6 +466,7 @@ impl Node {
             client_urls: config.listeners.client_urls.clone(),
             name: config.name.clone(),
             timing: local.timing(),
+            fixed_urls: config.fixed_peers.clone(),
             policy: config.election,
             priority: config.leader_priority,
             moves_by_distance: config.leader_placement,

@@ -1,5 +1,6 @@
 //! The settings of the engine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
@@ -29,6 +30,8 @@ pub struct Options {
     pub url: String,
     /// The addresses for clients, if they do not use `url`.
     pub client_urls: Vec<String>,
+    /// The members that this node reaches only at these addresses, whatever the membership says.
+    pub fixed_urls: BTreeMap<MemberName, String>,
     /// The times before any round trip is measured.
     pub timing: Timing,
     pub policy: ElectionPolicy,

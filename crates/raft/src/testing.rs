@@ -36,6 +36,7 @@ pub fn options() -> Options {
     Options {
         url: String::new(),
         client_urls: Vec::new(),
+        fixed_urls: [].into(),
         cluster: ClusterId(1),
         me: MemberId(ME),
         run: pb::Run { starts: 1, nonce: 1 },

@@ -12,8 +12,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
-use bellwether_base::env::platform;
 use rustix::process::{Pid, getpgid};
+
+use super::platform;
 
 /// The longest time between SIGTERM and SIGKILL. Much later, the number of the group may belong to another one.
 const MAX_GRACE: Duration = Duration::from_secs(10);

@@ -13,6 +13,7 @@ pub mod failing_disk;
 pub mod fake_disk;
 pub mod fenced_disk;
 pub mod from_files;
+pub mod guard;
 pub mod jumping_clock;
 pub mod jwt;
 pub mod lines;

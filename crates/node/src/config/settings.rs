@@ -52,6 +52,10 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_PEERS", value_name = "URLS", default_value = "")]
     pub peers: String,
 
+    /// The names of the nodes in PEERS, in the same order. This node then reaches them only at those URLs, even
+    /// if other members use others, for example behind tunnels. It no longer finds them if they move
+    #[arg(long, env = "BELLWETHER_PEER_IDS", value_name = "NAMES", default_value = "")]
+    pub peer_ids: String,
     /// URLs of members of a running cluster, comma separated: this node joins the cluster as a new member.
     /// Ignored once the node is a member
     #[arg(long, env = "BELLWETHER_JOIN", value_name = "URLS", default_value = "")]

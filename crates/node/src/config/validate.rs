@@ -2,6 +2,7 @@
 //! setting and says how to fix it. All problems are reported at once, so that users do not fix one only to
 //! meet the next.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -131,6 +132,8 @@ impl Settings {
                 check.value("JOIN", Err(why.to_owned()))
             }
         };
+        let fixed_peers =
+            peers.as_ref().and_then(|urls| check.value("PEER_IDS", named_peers(&self.peer_ids, urls)));
         let advertise = self.advertise_url.as_deref().filter(|url| !url.is_empty());
         let advertise_url = check.value("ADVERTISE_URL", advertise.map(parse_node_url).transpose());
         // All nodes may have the same list, which then contains the node itself.
@@ -156,6 +159,7 @@ impl Settings {
                 if check.0.is_empty() =>
             {
                 Ok(Config {
+                    fixed_peers: fixed_peers.unwrap_or_default(),
                     listeners,
                     cors_origins,
                     tls,
@@ -229,6 +233,7 @@ impl Settings {
             max_learners: self.max_learners,
             strict_learner: self.strict_learner,
             advertise_url,
+            fixed_peers: BTreeMap::new(),
             election: self.election,
             leader_priority: self.leader_priority,
             leader_placement: self.leader_placement,
@@ -400,6 +405,21 @@ fn log_filter(text: &str) -> Result<(), String> {
         .map_err(|error| format!("{text:?} is not a valid log filter ({error}); {fix}"))
 }
 
+/// Pairs the names of `PEER_IDS` with the URLs of `PEERS`.
+fn named_peers(names: &str, urls: &[String]) -> Result<BTreeMap<MemberName, String>, String> {
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let names =
+        names.map(MemberName::parse).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
+    let named: BTreeMap<_, _> = names.iter().cloned().zip(urls.iter().cloned()).collect();
+    if !names.is_empty() && (names.len() != urls.len() || named.len() != urls.len()) {
+        return Err(format!(
+            "give one name for each of the {} URLs in PEERS, and each name once",
+            urls.len()
+        ));
+    }
+    Ok(named)
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -451,6 +471,7 @@ mod tests {
             (["--listen-metrics-urls", "http://node-1:1"], "LISTEN_METRICS_URLS", "an IP address"),
             (["--listen-client-urls", "https://0.0.0.0:1"], "LISTEN_CLIENT_URLS", "CERT_FILE"),
             (["--advertise-client-urls", "http://a:1"], "ADVERTISE_CLIENT_URLS", "LISTEN_CLIENT_URLS"),
+            (["--peer-ids", "node-2"], "PEER_IDS", "one name for each of the 0 URLs"),
             (["--peers", "node-2:4000"], "PEERS", "http://host:port"),
             (["--peers", "10.0.0.1:4000"], "PEERS", "http://host:port"),
             (["--peers", "ftp://node-2:4000"], "PEERS", "http://host:port"),

@@ -173,6 +173,9 @@ impl Locator {
 
     /// Looks for a member that does not answer where it should be; true when it was found.
     pub async fn look_for(&self, member: MemberId) -> bool {
+        if self.is_fixed(member) {
+            return false;
+        }
         let found = self.search(member).await;
         // It may have been silent for a moment only.
         let known = self.consensus.view().member(member).map(|known| known.url.clone());
@@ -182,6 +185,14 @@ impl Locator {
             self.note_move(member, url);
         }
         !found.is_empty()
+    }
+
+    /// Whether `PEER_IDS` says where this member is, so that no other address counts.
+    fn is_fixed(&self, member: MemberId) -> bool {
+        self.consensus
+            .view()
+            .member(member)
+            .is_some_and(|it| self.local.config.fixed_peers.contains_key(&it.name))
     }
 
     /// The URLs at which a member answers, among those that this node and the other members know.
@@ -204,7 +215,9 @@ impl Locator {
     /// Uses another address for a member from now on, also after a restart.
     pub fn note_move(&self, member: MemberId, url: &str) {
         let addresses = self.consensus.addresses();
-        let Some(from) = self.consensus.url_in_membership(member) else { return };
+        let Some(from) = self.consensus.url_in_membership(member).filter(|_| !self.is_fixed(member)) else {
+            return;
+        };
         let before = addresses.find(member, &from);
         if before == url {
             return;

@@ -23,7 +23,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::PeerMetrics;
 use bellwether_base::proto::peer::{Header, Ping};
-use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
+use bellwether_base::types::{LogId, LogIndex, MemberId, MemberName, Term};
 
 use super::super::Options;
 use super::super::election::{Condition, SharedElection};
@@ -67,6 +67,8 @@ pub(super) const LANES: [Lane; 3] = [Lane::Bulk, Lane::Control, Lane::Forward];
 struct Common {
     net: Arc<dyn Net>,
     addresses: Addresses,
+    /// See [`Options::fixed_urls`].
+    fixed_urls: BTreeMap<MemberName, String>,
     distances: Distances,
     events: Arc<Events>,
     election: SharedElection,
@@ -77,8 +79,8 @@ struct Common {
 /// Another member.
 pub struct Peer {
     id: MemberId,
-    /// The address in the membership.
-    url: Mutex<String>,
+    /// The name and the address in the membership.
+    member: Mutex<Member>,
     common: Arc<Common>,
     header: Header,
     /// The connections, each with the address to which it was made.
@@ -206,7 +208,9 @@ impl Peer {
 
     /// The current address.
     pub fn url(&self) -> String {
-        self.common.addresses.find(self.id, &self.url.lock())
+        let member = self.member.lock();
+        let fixed = self.common.fixed_urls.get(&member.name).cloned();
+        fixed.unwrap_or_else(|| self.common.addresses.find(self.id, &member.url))
     }
 
     /// The deadlines for this peer.
@@ -435,7 +439,16 @@ impl PeerPool {
         let (returned, returns) = mpsc::unbounded_channel();
         // The header gets its receiver from each peer.
         let (distances, header) = (Distances::new(options.timing), options.header_to(MemberId(0)));
-        let common = Common { net, addresses, distances, events, election, refusals, returned };
+        let common = Common {
+            net,
+            addresses,
+            fixed_urls: options.fixed_urls.clone(),
+            distances,
+            events,
+            election,
+            refusals,
+            returned,
+        };
         let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
         (pool, PeerNews { refusals: refused, returned: returns })
     }
@@ -459,7 +472,7 @@ impl PeerPool {
         let peer = peers.entry(id).or_insert_with(|| {
             Arc::new(Peer {
                 id,
-                url: Mutex::new(member.url.clone()),
+                member: Mutex::new(member.clone()),
                 common: self.common.clone(),
                 header: Header { to: id.0, ..self.header.clone() },
                 lanes: Default::default(),
@@ -477,11 +490,11 @@ impl PeerPool {
                 sent: Sent::default(),
             })
         });
-        let mut url = peer.url.lock();
-        if *url != member.url {
-            url.clone_from(&member.url);
+        let mut known = peer.member.lock();
+        if *known != *member {
+            known.clone_from(member);
         }
-        drop(url);
+        drop(known);
         peer.clone()
     }
 }

@@ -1,0 +1,205 @@
+//! `bellwether lab grade`: correct nodes pass, and each planted bug fails its own stage with its own explanation.
+
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::support::repository::read;
+use crate::support::{PATIENCE, eventually, seed, told};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
+/// The node's timeout in seconds. Its heartbeats then survive a busy machine.
+const TIMEOUT: &str = "1.5";
+
+fn grader(dir: &Path, flags: &[&str], command: &[&str]) -> Command {
+    let mut grader = Command::new(PROGRAM);
+    grader.args(["lab", "grade", "--timeout", &format!("{TIMEOUT}s"), "--seed", &seed().to_string()]);
+    grader.args(flags).arg("--").args(command).current_dir(dir).env("TIMEOUT_SECONDS", TIMEOUT);
+    grader
+}
+
+/// Grades the example node after these replacements in its text. Returns the output and the page.
+fn grade_changed(changes: &[(&str, &str)], flags: &[&str]) -> (Output, String) {
+    let change = |node: String, (right, wrong): &(&str, &str)| {
+        assert_eq!(node.matches(right).count(), 1, "the example no longer has {right} once");
+        node.replace(right, wrong)
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("node.py"), changes.iter().fold(read("examples/node/node.py"), change))
+        .expect("written");
+
+    let flags = [flags, &["--record", "grade.html"]].concat();
+    let output = grader(dir.path(), &flags, &["python3", "node.py"]).output().expect("it runs");
+    (output, std::fs::read_to_string(dir.path().join("grade.html")).unwrap_or_default())
+}
+
+/// All stages before `stage` must pass, and its finding must contain `words`.
+fn fails_at(stage: &str, words: &str, flags: &[&str], changes: &[(&str, &str)]) {
+    let (output, page) = grade_changed(changes, &[flags, &["--output", "json"]].concat());
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let failed = report["stages"].as_array().expect("stages").iter().find(|it| it["outcome"] != "passed");
+    let failed = failed.unwrap_or_else(|| panic!("the bug for {stage} passed: {report:#}"));
+    assert!(failed["name"] == stage && failed["finding"].to_string().contains(words), "{stage}: {failed:#}");
+    assert_eq!((output.status.code(), &report["passed"]), (Some(1), &Value::Bool(false)));
+    assert!(page.contains("◀ contradiction"), "{stage}: the diagram marks nothing");
+}
+
+#[test]
+fn the_example_node_passes_the_basic_level_but_loses_an_acknowledged_write() {
+    fails_at("durability", "only when a majority has stored it", &["--level", "raft"], &[]);
+}
+
+#[test]
+fn bellwether_passes_every_level() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut grader = grader(dir.path(), &["--level", "raft", "--junit", "grade.xml"], &[PROGRAM, "serve"]);
+    // Unoptimised nodes beside other tests need more than the default.
+    let output = grader.env("BELLWETHER_ELECTION_TIMEOUT_MS", "1000").output().expect("it runs");
+    assert!(output.status.success() && told(&output).contains("Passed 11 of 11"), "{}", told(&output));
+
+    let junit = std::fs::read_to_string(dir.path().join("grade.xml")).expect("written");
+    assert!(
+        junit.contains(r#"tests="11" failures="0""#) && junit.matches("<testcase ").count() == 11,
+        "{junit}"
+    );
+}
+
+/// A stage, words of its explanation, and the right and the wrong text of the example node.
+const BUGS: [(&str, &str, &str, &str); 9] = [
+    ("routes", "gets 404", r#"404, {"error": "Key not found""#, r#"200, {"error": "Key not found""#),
+    (
+        "leader",
+        "does not follow it",
+        r#"follow(message["term"], message["leader"])"#,
+        r#"follow(message["term"], None)"#,
+    ),
+    (
+        "replication",
+        "delete was not replicated",
+        r#"= message["data"], "#,
+        r#"= self.data | message["data"], "#,
+    ),
+    ("failover", "no node leads", "elif time.monotonic() >", "elif not self.heard and time.monotonic() >"),
+    (
+        "return",
+        "must catch up",
+        r#"if is_new_leader or message["version"] > self.version:"#,
+        r#"if message["version"][1] == self.version[1] + 1:"#,
+    ),
+    ("two-down", "while both other nodes were down", "(others + 1) * 2 > len(PEERS) + 1", "True"),
+    (
+        "lag",
+        "overtake each other",
+        "message[\"version\"] > self.version:\n                self.data, self.version = message[\"data\"], message[\"version\"]",
+        "message[\"version\"] != self.version:\n                self.data, self.version = message[\"data\"], max(message[\"version\"], self.version)",
+    ),
+    ("partition", "two leaders acknowledge", "time.monotonic() - at < TIMEOUT for", "True for"),
+    (
+        "disruption",
+        "Ask for pre-votes first",
+        r#"if not self.wins("/internal/pre-vote", request):"#,
+        "if False:",
+    ),
+];
+
+#[test]
+#[ignore = "long: .ci/run long"]
+fn each_planted_bug_fails_its_own_stage_and_no_earlier_one() {
+    // The gradings mostly wait.
+    for bugs in BUGS.chunks(5) {
+        std::thread::scope(|scope| {
+            for (stage, words, right, wrong) in bugs {
+                scope.spawn(move || fails_at(stage, words, &[], &[(right, wrong)]));
+            }
+        });
+    }
+}
+
+/// Without the check of its majority, the frozen leader wakes up as a leader for certain.
+#[test]
+#[ignore = "long: .ci/run long"]
+fn a_leader_that_reads_its_own_data_is_not_linearizable() {
+    let (_, _, right, wrong) = BUGS[7];
+    fails_at("linearizability", "no order of the requests explains", &["--stage", "11"], &[(right, wrong)]);
+}
+
+#[test]
+#[ignore = "long: .ci/run long"]
+fn a_policy_must_choose_the_leader_if_one_is_named() {
+    let highest_first = [("random.uniform(1, 1.5)", "(4 - int(NAME[-1]))")];
+    let flags = |policy| ["--stage", "leader", "--election", policy];
+    fails_at("leader", "node-1 leads, because it has the lowest name", &flags("lowest-id"), &highest_first);
+    let (output, _) = grade_changed(&highest_first, &flags("highest-id"));
+    assert!(output.status.success(), "{}", told(&output));
+}
+
+#[test]
+fn a_node_that_does_not_start_is_explained() {
+    for (right, wrong, words) in [
+        ("def run(self) -> None:", "def run(self) -> None", "has a syntax error"),
+        (r#"int(os.environ.get("PORT", "4000"))"#, "0", "listens on the wrong port"),
+        ("server.serve_forever()", "pass", "must keep running in the foreground"),
+    ] {
+        let (output, _) = grade_changed(&[(right, wrong)], &[]);
+        assert!(
+            output.status.code() == Some(1) && told(&output).contains(words),
+            "{words}: {}",
+            told(&output)
+        );
+    }
+
+    let dir = tempfile::tempdir().expect("a directory");
+    for (command, words) in [
+        (["no-such-python", "node.py"], "interpreter no-such-python is missing"),
+        (["python3", "node.py"], "A file or"),
+    ] {
+        let output = grader(dir.path(), &[], &command).output().expect("it runs");
+        assert!(
+            output.status.code() == Some(1) && told(&output).contains(words),
+            "{words}: {}",
+            told(&output)
+        );
+    }
+}
+
+#[test]
+fn a_students_text_stays_text() {
+    let wicked = r#"print("\x1b[2J</pre><script>alert(1)</script>]]>\x00")"#;
+    let changes = [
+        (r#"print(f"[{NAME}] Store Node listening on port {server.server_port}")"#, wicked),
+        (r#"{"nodeId": NAME,"#, r#"{"nodeId": "</title></svg><script>","#),
+    ];
+    for format in ["text", "junit"] {
+        let (output, page) = grade_changed(&changes, &["--output", format]);
+        let printed = told(&output);
+        assert!(printed.contains("alert(1)") && !printed.contains(['\u{1b}', '\0']), "{printed:?}");
+        assert_eq!(printed.contains("<script>"), format == "text", "{printed}");
+        assert!(page.contains("alert(1)") && !page.contains("<script"), "{page}");
+    }
+}
+
+/// The node starts a child in a session of its own, which no signal to its group reaches.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_outlives_the_grader() {
+    let script = "trap '' INT TERM; setsid sleep 600 & echo $$ $! > pids.part; mv pids.part pids; wait";
+    for signal in [Signal::INT, Signal::KILL] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut grader = grader(dir.path(), &[], &["sh", "-c", script]);
+        let mut grader = grader.env("TMPDIR", dir.path()).stderr(Stdio::null()).spawn().expect("it starts");
+        let pids =
+            || async { std::fs::read_to_string(dir.path().join("pids")).map_err(|error| error.to_string()) };
+        let pids = eventually(PATIENCE, pids).await;
+
+        kill_process(Pid::from_child(&grader), signal).expect("it runs");
+        assert_eq!(grader.wait().expect("it ends").code(), (signal == Signal::INT).then_some(130));
+        // A zombie has no command line.
+        let runs = |pid: &&str| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| !it.is_empty());
+        eventually(PATIENCE, || async {
+            pids.split_whitespace().find(runs).map_or(Ok(()), |pid| Err(format!("{pid} runs")))
+        })
+        .await;
+    }
+}
