@@ -9,24 +9,21 @@ import { makeChecker } from "./checker.js";
 import { makeFaultButtons } from "./faults.js";
 import { makeLessons } from "./lessons.js";
 import { makeLinks } from "./links.js";
-import { makeLog } from "./log.js";
-import { logPanel, makeHeading, panel } from "./overview.js";
+import { makeHeading } from "./overview.js";
 import { healEverything } from "./repair.js";
 import { makeScissors } from "./scissors.js";
 import { makeSlowElection } from "./slow-election.js";
-import { makeStory } from "./story.js";
 
 const LOOK_EVERY_MS = 1000;
 const STATES = { running: "running", paused: "paused", ended: "not running" };
 
-export function makeLabScreen(section, ring) {
+export function makeLabScreen(section, ring, shared) {
   const heading = makeHeading();
   const links = makeLinks();
   const lessons = makeLessons();
   const checker = makeChecker(ring.showOtherCluster);
   const slowElection = makeSlowElection(ring);
-  const log = makeLog();
-  const story = makeStory();
+  const [logPlace, eventsPlace] = [el("div"), el("div")];
   const cards = el("ul", { class: "rows lab-nodes" });
   const ringPlace = el("div", { class: "ring-place" });
   let nodes = [];
@@ -49,7 +46,7 @@ export function makeLabScreen(section, ring) {
         { class: "stack" },
         ringPlace,
         slowElection.element,
-        logPanel(log),
+        logPlace,
         el(
           "div",
           { class: "title-row" },
@@ -57,12 +54,12 @@ export function makeLabScreen(section, ring) {
           actionButton("Heal everything", () => healEverything("Nothing was broken."), "primary"),
         ),
         checker.element,
+        eventsPlace,
       ),
       el(
         "div",
         { class: "stack" },
         lessons.element,
-        panel("Events", story),
         group("Members", "Kill the leader, and the others elect a new one. That needs a majority.", cards),
         links.element,
       ),
@@ -116,11 +113,13 @@ export function makeLabScreen(section, ring) {
     },
     open() {
       ringPlace.append(ring.element);
+      logPlace.append(shared.log);
+      eventsPlace.append(shared.events);
       lessons.load();
       look();
     },
     update() {
-      for (const part of [heading, ring, slowElection, log, story, links, lessons]) part.update();
+      for (const part of [heading, ring, slowElection, shared, links, lessons]) part.update();
       draw();
     },
   };

@@ -4,7 +4,7 @@
 import { anyMember, isReached, members, on, start } from "./cluster.js";
 import { setText } from "./dom.js";
 import { ask, logOut, user } from "./http.js";
-import { makeClusterScreen } from "./overview.js";
+import { makeClusterScreen, makeSharedPanels } from "./overview.js";
 import { makeKeysScreen } from "./keys.js";
 import { makeLabScreen } from "./lab.js";
 import { makeOperateScreen } from "./operate.js";
@@ -20,13 +20,14 @@ const DRAW_AT_LEAST_EVERY_MS = 500;
 
 // The picture is on two screens, so that the effect of a fault is visible beside its button.
 const ring = makeRing();
+const shared = makeSharedPanels();
 // Their ids differ from the hashes: otherwise the browser would scroll to them.
 const sectionOf = (name) => document.getElementById(`screen-${name}`);
 const screens = {
-  cluster: makeClusterScreen(sectionOf("cluster"), ring),
+  cluster: makeClusterScreen(sectionOf("cluster"), ring, shared),
   keys: makeKeysScreen(sectionOf("keys")),
   operate: makeOperateScreen(sectionOf("operate")),
-  lab: makeLabScreen(sectionOf("lab"), ring),
+  lab: makeLabScreen(sectionOf("lab"), ring, shared),
 };
 const labLink = document.querySelector('nav a[href="#lab"]');
 

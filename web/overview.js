@@ -11,14 +11,13 @@ import { makeStory } from "./story.js";
 import { judge } from "./verdict.js";
 import { makeViews } from "./views.js";
 
-export function makeClusterScreen(section, ring) {
+export function makeClusterScreen(section, ring, shared) {
   const heading = makeHeading();
   const views = makeViews();
   const charts = makeCharts();
-  const log = makeLog();
   const elections = makeElections();
-  const story = makeStory();
   const ringPlace = el("div", { class: "ring-place" });
+  const [logPlace, eventsPlace] = [el("div"), el("div")];
 
   section.append(
     el("div", { class: "columns" }, heading.element, makeFindings()),
@@ -28,15 +27,37 @@ export function makeClusterScreen(section, ring) {
       ringPlace,
       el("div", { class: "stack" }, panel("State of each member", views), panel("The last two minutes", charts)),
     ),
-    logPanel(log),
-    el("div", { class: "columns even" }, panel("Elections", elections), panel("Events", story)),
+    logPlace,
+    el("div", { class: "columns even" }, panel("Elections", elections), eventsPlace),
   );
 
-  const parts = [heading, ring, views, log, elections, story];
+  const parts = [heading, ring, views, elections, shared];
   return {
-    open: () => ringPlace.append(ring.element),
+    open() {
+      ringPlace.append(ring.element);
+      logPlace.append(shared.log);
+      eventsPlace.append(shared.events);
+    },
     update: () => parts.forEach((part) => part.update()),
   };
+}
+
+/** The panels of the Raft log and of the events. Like the picture, they move to the screen that is shown. */
+export function makeSharedPanels() {
+  const log = makeLog();
+  const story = makeStory();
+  const logPanel = panel(
+    "The Raft log",
+    log,
+    "Each column is one index. The number is the term of the entry. ",
+    el("span", { class: "sample committed term-0" }, "Filled"),
+    ": committed, which means that a majority has it. ",
+    el("span", { class: "sample open term-0" }, "Outlined"),
+    ": not committed, and may still be lost. ",
+    el("s", {}, "Struck out"),
+    ": overwritten by a new leader.",
+  );
+  return { log: logPanel, events: panel("Events", story), update: () => [log, story].forEach((part) => part.update()) };
 }
 
 /** The leader, in one line. */
@@ -55,21 +76,7 @@ export function makeHeading() {
   return { element, update };
 }
 
-export function logPanel(log) {
-  return panel(
-    "The Raft log",
-    log,
-    "Each column is one index. The number is the term of the entry. ",
-    el("span", { class: "sample committed term-0" }, "Filled"),
-    ": committed, which means that a majority has it. ",
-    el("span", { class: "sample open term-0" }, "Outlined"),
-    ": not committed, and may still be lost. ",
-    el("s", {}, "Struck out"),
-    ": overwritten by a new leader.",
-  );
-}
-
-export function panel(title, part, ...explanation) {
+function panel(title, part, ...explanation) {
   return el(
     "section",
     { class: "panel" },

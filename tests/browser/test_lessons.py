@@ -18,6 +18,18 @@ pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 503")
 FILES = sorted(pathlib.Path("lessons").glob("[!_]*.toml"))
 LESSONS = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
 CONTRADICTION = re.compile(r"^(Client \d had written \d+ .*; later, client \d .*|No order .*)\.$")
+CROWN_WATCH = """() => {
+  Object.assign(window, { votesSeen: 0, earlyCrowns: 0 });
+  const look = () => {
+    const hasVotes = document.querySelector(".dots .granted[visibility=visible]");
+    const crowned = document.querySelector(".ring .node.leader .name")?.textContent;
+    window.votesSeen += Boolean(hasVotes);
+    window.earlyCrowns += Boolean(hasVotes && crowned && crowned !== old);
+    requestAnimationFrame(look);
+  };
+  const old = document.querySelector(".ring .node.leader .name").textContent;
+  look();
+}"""
 
 
 def begin(page, lesson):
@@ -59,6 +71,35 @@ def test_all_twelve_lessons_are_taken_by_next_lesson_alone(page, cluster):
         expect(page.locator(".trace details")).to_have_count(len(requests))
     page.get_by_role("button", name="Back to the list").click()
     expect(page.locator(".lessons .finished")).to_have_count(12)
+
+
+def test_the_picture_agrees_with_the_lessons(page, cluster):
+    page.goto(f"{cluster.url}/#lab")
+
+    def take(name, steps):
+        if page.locator(".steps").count():
+            page.get_by_role("button", name="All lessons").click()
+        begin(page, LESSONS[name])
+        play(page, LESSONS[name], steps)
+
+    take("4-stale-read", 2)
+    expect(page.locator(".round-trip.slow")).to_have_text(["1000 ms delay"] * 3)
+    expect(page.locator(".links .slow")).to_have_count(6)
+
+    # In every frame, a new leader's crown waits until the votes for it have arrived.
+    page.evaluate(CROWN_WATCH)
+    take("2-leader-fails", 2)
+    expect(page.locator(".ring .node.leader")).to_have_count(1)
+    assert page.evaluate("[window.votesSeen > 0, window.earlyCrowns]") == [True, 0]
+    page.get_by_role("button", name="Replay the last election slowly").click()
+    expect(page.locator(".slow-election")).to_contain_text(re.compile(r"node-\d votes for node-\d"))
+
+    take("8-lost-write", 3)
+    page.wait_for_timeout(5000)
+    expect(page.locator("#screen-lab .log s:not(:empty)").first).to_be_visible()
+
+    take("disk-fails", 1)
+    expect(page.locator("#screen-lab .story")).to_contain_text("Disk failure!")
 
 
 def test_a_lesson_that_is_left_halfway_does_not_harm_the_next_one(page, cluster):

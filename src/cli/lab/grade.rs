@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anstyle::AnsiColor;
 use clap::ValueEnum;
@@ -100,7 +100,9 @@ impl Grade {
             stages: STAGES.into_iter().filter(is_chosen).collect(),
             election: self.election,
             timeout: self.timeout,
-            seed: self.seed.unwrap_or_else(|| std::process::id().into()),
+            seed: self
+                .seed
+                .unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros().into()),
         };
 
         output::note(format_args!(

@@ -121,8 +121,7 @@ pub fn diagram(events: &Events, nodes: usize, flaw: Option<&Flaw>) -> String {
 
 fn call_arrows(call: &Call, class: &'static str, clients: &[usize]) -> [Arrow; 2] {
     let (client, node) = (clients.partition_point(|it| *it < call.client), clients.len() + call.node);
-    // Only the client's ends are measured.
-    let middle = (call.began + call.ended) / 2;
+    // Clients have no delay, so their arrows are level.
     let arrow = |from, to, sent, arrived, title: String| Arrow {
         from,
         to,
@@ -133,7 +132,7 @@ fn call_arrows(call: &Call, class: &'static str, clients: &[usize]) -> [Arrow; 2
         title,
     };
 
-    let mut reply = arrow(node, client, middle, call.status().map(|_| call.ended), call.answer());
+    let mut reply = arrow(node, client, call.ended, call.status().map(|_| call.ended), call.answer());
     if let (Some(status), Some(role)) = (call.status(), call.json["role"].as_str()) {
         reply.label = format!(
             "{status} {role}, term {}, leader {}",
@@ -143,7 +142,7 @@ fn call_arrows(call: &Call, class: &'static str, clients: &[usize]) -> [Arrow; 2
     } else if let (&http::Method::GET, Some(Some(value))) = (&call.method, call.value()) {
         reply.label = format!("200 value {value}");
     }
-    [arrow(client, node, call.began, Some(middle), call.request()), reply]
+    [arrow(client, node, call.began, Some(call.began), call.request()), reply]
 }
 
 fn message_arrow(message: &Message, clients: usize) -> Arrow {

@@ -1,6 +1,6 @@
 //! One run of the student's command, and the explanation if it does not start.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -37,12 +37,14 @@ impl Output {
         String::from_utf8_lossy(self.0.lock().make_contiguous()).into_owned()
     }
 
-    /// A run of equal lines counts as one, so that a chatty node does not hide its last words.
+    /// Equal lines count as one, so that a chatty node does not hide its last words.
     pub fn last_lines(&self) -> Vec<String> {
         let text = self.text();
-        let mut lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
-        lines.dedup();
-        lines[lines.len().saturating_sub(LAST_LINES)..].iter().map(|line| excerpt(line, LINE_CHARS)).collect()
+        let mut seen = BTreeSet::from([""]);
+        let lines = text.lines().rev().map(str::trim_end).filter(|line| seen.insert(line)).take(LAST_LINES);
+        let mut lines: Vec<String> = lines.map(|line| excerpt(line, LINE_CHARS)).collect();
+        lines.reverse();
+        lines
     }
 
     async fn collect(self, mut pipe: Receiver) {
