@@ -11,7 +11,8 @@ use crate::timing::Timing;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Engine {
     pub term: Term,
-    /// The last vote that is on disk, which may be from the term before.
+    /// The last vote that is on disk, which may be from the term before. It is `committed` once this node knows that
+    /// its candidate has won.
     pub vote: Vote,
     /// True if the engine believes that it leads, which it also does when it is cut off.
     pub leads: bool,
@@ -50,7 +51,8 @@ pub(super) struct Voter {
     pub keeps_up: bool,
     /// The shortest recent round trip to it. It stays known when the voter no longer answers pings.
     pub distance: Option<Duration>,
-    pub answers_pings: bool,
+    /// The usual round trip at present. `None` if it does not answer pings.
+    pub round_trip: Option<Duration>,
 }
 
 impl Cluster {

@@ -226,9 +226,7 @@ impl Consensus {
     /// The voter that should take over after a pause of the writes.
     pub fn best_heir(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner
-            .election
-            .tell(|election, now| Some(election.order(now, &cluster, election.heirs(&cluster)).first()?.id))
+        self.inner.election.tell(|election, now| election.best_heir(now, &cluster))
     }
 
     /// Whether this voter answers this leader, and has the entries that it can have by now.
@@ -280,7 +278,7 @@ impl Consensus {
                 is_caught_up,
                 keeps_up: is_caught_up || lags_little,
                 distance: self.pool().distances().shortest(member.id),
-                answers_pings: member.round_trip.is_some(),
+                round_trip: member.round_trip,
             }
         };
 

@@ -1,7 +1,7 @@
 //! Answers one question: should this node lead?
 //!
 //! The node reports each [`Condition`] that speaks against it, and the worst one is its [`Fitness`]. A node that is not
-//! `Able` declines a transfer, campaigns only as a last resort, and hands over if it leads. It still votes and
+//! `Able` declines a transfer, campaigns only as a last resort, and hands over if another voter is better off. It still votes and
 //! acknowledges entries, because its log is correct.
 
 /// Something that makes a node a bad leader, the worst first.

@@ -19,6 +19,11 @@ use super::{Action, Advantage, Condition, Election, Fitness};
 pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
 const MAX_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
 
+/// A voter that needs the leadership handed back within this time has failed again. Its advantage must then last
+/// twice as long each time, up to the maximum, so that a node in a crash loop stays a follower.
+const SOON_AGAIN: Duration = Duration::from_secs(300);
+const MAX_PROBATION: Duration = Duration::from_secs(20);
+
 /// The term that this node leads together with other voters.
 pub(super) struct Office {
     term: Term,
@@ -110,9 +115,17 @@ impl Election {
     pub(super) fn lead(&mut self, now: Instant, cluster: &Cluster) -> Option<Action> {
         assert!(cluster.engine.leads, "only the engine makes a leader");
         let rivals = self.rivals(now, cluster);
+        let repeats = |to: MemberId| {
+            let recent = self.given_way.filter(|(last, at, _)| *last == to && now - *at < SOON_AGAIN);
+            recent.map_or(0, |(.., times)| times)
+        };
+        let repeats = rivals.first().map_or(0, |(to, _)| repeats(*to));
+
         let since = &mut self.office.as_mut()?.rivals;
         *since = rivals.iter().map(|(id, _)| (*id, since.get(id).copied().unwrap_or(now))).collect();
-        let lasting = rivals.first().filter(|(id, advantage)| now - since[id] >= advantage.must_last());
+        let probation =
+            |it: &Advantage| it.must_last().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION);
+        let lasting = rivals.first().filter(|(id, advantage)| now - since[id] >= probation(advantage));
 
         let action = match self.standing.fitness() {
             Fitness::Able if self.policy.is_bully() => {
@@ -126,6 +139,9 @@ impl Election {
             return None;
         }
 
+        if let Action::Move(to, _) = action {
+            self.given_way = Some((to, now, repeats + 1));
+        }
         self.transfer_after = now + self.transfer_pause;
         self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
         Some(action)
@@ -144,12 +160,12 @@ impl Election {
         };
 
         let better = self.heirs(cluster).filter(|voter| advantage(voter).is_some());
-        let better = self.order(now, cluster, better).into_iter();
+        let better = placement.order(self.policy.order(better)).into_iter();
         better.filter_map(|voter| Some((voter.id, advantage(voter)?))).collect()
     }
 
     /// The other voters that could lead after a short pause of the writes.
-    pub(super) fn heirs<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> + Clone {
+    fn heirs<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> + Clone {
         cluster.voters.iter().filter(|voter| voter.id != self.me && voter.is_fit && voter.keeps_up)
     }
 
@@ -161,8 +177,7 @@ impl Election {
 
     /// The voter that should take over from this leader. `None` unless some voter could lead at once.
     pub(super) fn successor(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
-        let ready = self.order(now, cluster, self.heirs(cluster).filter(|voter| voter.is_caught_up));
-        let first = *ready.first()?;
+        let first = *self.policy.order(self.heirs(cluster)).iter().find(|voter| voter.is_caught_up)?;
         let Some(placement) = self.placement(now, cluster) else { return Some(first.id) };
 
         // Chance decides which voter has acknowledged the last entry so far. So a better voter is worth the
@@ -174,6 +189,13 @@ impl Election {
             "{first:?} could lead, but {successor:?} was chosen"
         );
         successor
+    }
+
+    /// The voter that should take over after a pause of the writes.
+    pub(super) fn best_heir(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
+        let heirs = self.policy.order(self.heirs(cluster));
+        let best = self.placement(now, cluster).map_or(heirs.clone(), |placement| placement.best(heirs));
+        best.first().map(|voter| voter.id)
     }
 
     /// A leader has chosen the next one: this node as the leader, or the leader that hands over to this node.

@@ -1,6 +1,6 @@
 //! Decides when this node asks for votes, to whom it gives its own, and when it hands its leadership over.
 //!
-//! Votes elect the leader, and the engine counts them (Raft, section 5.2). Everything else is decided by one type,
+//! Votes elect the leader, and openraft, the *engine*, counts them (Raft, section 5.2). Everything else is decided by one type,
 //! [`Election`], which reads no clock and sends no message. It is told the time, a random number and an event, and
 //! returns what to do. So `traces/` can run it without a network, and shows whole elections message by message.
 //!
@@ -13,6 +13,10 @@
 //! 3. Node-3 hears no leader either, and the log of node-2 is as new as its own, so [`Election::on_pre_vote`] grants it.
 //! 4. Two of three would vote, so the engine asks for real votes ([`Election::on_vote`]), and node-2 leads.
 //!
+//! The candidates also have an order, in which each has its *rank*. Instead of waiting at random, they take *turns* by
+//! rank if the leader's process has ended, and always under `lowest-id` and `highest-id`. A turn lasts one *step* of
+//! 60 ms. Leases and steps grow with the round trip (`crate::timing`).
+//!
 //! The rules for campaigns and votes are in this file, in that order, and those of a leader in `leading`. They use:
 //!
 //! - `cluster`, the facts that come with an event, and `standing`, the part of the state that other threads read;
@@ -20,7 +24,7 @@
 //! - `policies` and `placement`: the order of the candidates, and `tie_break` for two that ask at once;
 //! - `election_time` and `check_quorum`: how long an election may take, and when a leader falls silent.
 //!
-//! `driver` and `detector` connect it to the clock, the engine and the network, and have no rules.
+//! `driver` and `detector` connect it to the clock, the engine and the network. They measure, and decide nothing.
 
 mod check_quorum;
 mod cluster;
@@ -152,6 +156,8 @@ struct Election {
     predecessor: Option<MemberId>,
     /// The last transfer from or to this node, until another node leads.
     appointment: Option<Appointment>,
+    /// The last voter that this node has given way to, when, and how often in a row.
+    given_way: Option<(MemberId, Instant, u32)>,
     /// The earliest time of the next transfer, and the pause after that one.
     transfer_after: Instant,
     transfer_pause: Duration,
@@ -179,6 +185,7 @@ impl Election {
             office: None,
             predecessor: None,
             appointment: None,
+            given_way: None,
             transfer_after: now,
             transfer_pause: TRANSFER_PAUSE,
         }
@@ -294,7 +301,7 @@ impl Election {
             return quiet > patience * leases;
         }
 
-        // So does a node with priority 0.
+        // So does a node with priority 0, which may have to wait again in `on_grant`.
         let is_last_resort = self.placement(now, cluster).is_some_and(|placement| placement.is_last_resort());
         if is_last_resort && quiet < time_for_others(patience, cluster.engine.timing) {
             return false;
@@ -312,8 +319,10 @@ impl Election {
             }
         }
 
-        // Random waits would waste time when a process has ended, because all nodes notice that at once.
-        if self.policy.takes_turns() || self.gone_leader.is_some() {
+        // Random waits would waste time when a process has ended, because all nodes notice that at once. But if a
+        // term has begun since, two nodes may disagree about the order, and only chance can then separate them.
+        let has_just_ended = self.gone_leader.is_some() && cluster.engine.term <= self.led_term;
+        if self.policy.takes_turns() || has_just_ended {
             self.is_my_turn(now, patience, cluster)
         } else {
             quiet >= self.random_timeout(now, patience, cluster)
@@ -338,7 +347,13 @@ impl Election {
     }
 
     /// The silence after which this node campaigns under `raft`. It is random, so that one node usually wins before
-    /// the next one asks (Raft, section 5.2).
+    /// the next one asks (Raft, section 5.2). With the defaults on a LAN:
+    ///
+    /// ```text
+    /// after the last heartbeat                350 ms + 105 to 350 ms
+    /// the same for the best placed voter      350 ms + 50 ms
+    /// after a start, a vote or a campaign     105 to 350 ms
+    /// ```
     fn random_timeout(&self, now: Instant, patience: Duration, cluster: &Cluster) -> Duration {
         let Engine { vote, timing, is_alone, .. } = cluster.engine;
         // The only voter has no rival.
@@ -355,7 +370,8 @@ impl Election {
         if had_leader && failed_after.is_none() {
             // The best placed voter gets a head start. It waits only until the other voters' leases are over, too.
             let candidates = self.policy.order(self.candidates(cluster));
-            let is_favourite = self.placement(now, cluster).is_some_and(|it| it.is_favourite(candidates));
+            let is_favourite =
+                self.shared_placement(now, cluster).is_some_and(|it| it.is_favourite(candidates));
             return begins_after
                 + if is_favourite { timing.heartbeat } else { timing.random_wait(self.spread) };
         }
@@ -370,7 +386,7 @@ impl Election {
         let (quiet, turns) = (now - self.quiet_since, self.order(now, cluster, self.candidates(cluster)));
         let Some(mine) = turns.iter().position(|voter| voter.id == self.me) else { return false };
 
-        // Neither a new cluster nor an ended process has a lease to wait for.
+        // A new cluster has no lease to wait for. Neither has an ended process, so the turns follow at once.
         let has_lease = cluster.engine.term > 0 && self.gone_leader.is_none();
         let Some(waited) = quiet.checked_sub(if has_lease { patience } else { Duration::ZERO }) else {
             return false;
@@ -463,7 +479,13 @@ impl Election {
         self.policy.places().then_some(Placement { now, me, my_priority, last_leader, pings, cluster })
     }
 
-    /// The voters by their ranks, the first one first.
+    /// The same, if all other voters use it, too. Turns and ties need one order on all nodes, or two nodes would each
+    /// go first, and split the votes.
+    fn shared_placement<'a>(&'a self, now: Instant, cluster: &'a Cluster) -> Option<Placement<'a>> {
+        self.placement(now, cluster).filter(Placement::is_shared)
+    }
+
+    /// The candidates by their ranks, the first one first.
     fn order<'a>(
         &self,
         now: Instant,
@@ -471,7 +493,7 @@ impl Election {
         voters: impl Iterator<Item = &'a Voter>,
     ) -> Vec<&'a Voter> {
         let by_name = self.policy.order(voters);
-        match self.placement(now, cluster) {
+        match self.shared_placement(now, cluster) {
             Some(placement) => placement.order(by_name),
             None => by_name,
         }

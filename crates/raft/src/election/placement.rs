@@ -10,7 +10,8 @@
 //! 3. the shortest round trip to the last leader, if that was well placed, because its clients are probably there;
 //! 4. the lowest name.
 //!
-//! Round trips that differ only a little count as equal, so on a LAN the names decide.
+//! Round trips that differ only a little count as equal, so on a LAN the names decide. They also decide the turns
+//! in an election while some voter has an older version, which knows no other order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,7 +56,7 @@ pub enum Advantage {
 }
 
 impl Advantage {
-    /// The time for which it must last, so that neither a node in a crash loop nor a passing congestion gets a move.
+    /// The time for which it must last, so that a node that crashes at once, or a passing congestion, gets no move.
     pub(super) fn must_last(self) -> Duration {
         match self {
             Advantage::Priority { .. } => Duration::from_secs(5),
@@ -201,7 +202,13 @@ impl Placement<'_> {
 
     /// This node's round trip to a majority, if no voter of its priority is nearer and some voter is clearly farther.
     pub fn outstanding_distance(&self) -> Option<Duration> {
-        let mine = self.to_majority(self.me)?;
+        // On a busy link the distance does not grow, but the present round trips may show that it is outdated.
+        let mut present: Vec<Duration> =
+            self.cluster.voters.iter().filter_map(|voter| voter.round_trip).collect();
+        present.sort();
+        let present = present.get((self.cluster.voters.len() / 2).checked_sub(1)?)?;
+        let mine = self.to_majority(self.me).filter(|mine| !is_clearly_less(*mine, *present))?;
+
         let equals = self.cluster.voters.iter().filter(|voter| self.priority(voter.id) == self.my_priority);
         let theirs: Vec<Duration> = equals.filter_map(|voter| self.to_majority(voter.id)).collect();
         let is_nearest = theirs.iter().all(|its| is_about_as_short(mine, *its));
@@ -211,6 +218,14 @@ impl Placement<'_> {
 
 /// The facts.
 impl Placement<'_> {
+    /// Whether every other voter that could vote in an election has sent its candidacy.
+    pub fn is_shared(&self) -> bool {
+        let others = self.cluster.voters.iter().map(|voter| voter.id);
+        let mut others =
+            others.filter(|id| *id != self.me && Some(*id) != self.last_leader && self.is_present(*id));
+        others.all(|id| self.candidacy(id).is_some())
+    }
+
     /// False if the voter has sent no ping for a long time, so that it is probably down.
     pub fn is_present(&self, voter: MemberId) -> bool {
         let heard = self.pings.heard.get(&voter).unwrap_or(&self.pings.started);
@@ -229,7 +244,7 @@ impl Placement<'_> {
     fn distance(&self, from: MemberId, to: &Voter) -> Option<Duration> {
         match from {
             _ if from == to.id => Some(Duration::ZERO),
-            _ if from == self.me => to.distance.filter(|_| to.answers_pings),
+            _ if from == self.me => to.distance.filter(|_| to.round_trip.is_some()),
             _ => self.candidacy(from)?.distances.get(&to.id).copied(),
         }
     }
@@ -261,7 +276,7 @@ fn is_clearly_less(less: Duration, more: Duration) -> bool {
 }
 
 /// Drops the voters that are known to be farther than the nearest one, and returns the distance of that one. A voter
-/// without measurements stays, so that older versions, which know only the names, keep their turns.
+/// without measurements stays, because it may only just have started.
 fn keep_nearest(voters: &mut Vec<&Voter>, distance: impl Fn(&Voter) -> Option<Duration>) -> Option<Duration> {
     let shortest = voters.iter().filter_map(|voter| distance(voter)).min()?;
     voters.retain(|voter| distance(voter).is_none_or(|its| is_about_as_short(its, shortest)));

@@ -24,7 +24,8 @@ impl Node {
         for (from, priority) in priorities.iter().copied().enumerate() {
             let distances = (0..priorities.len()).map(|to| (id(to), round_trip(from, to))).collect();
             self.pings.insert(id(from), Some(Candidacy { priority, distances }));
-            self.voter(from + 1).distance = Some(round_trip(me, from));
+            let (distance, voter) = (round_trip(me, from), self.voter(from + 1));
+            (voter.distance, voter.round_trip) = (Some(distance), (from != me).then_some(distance));
         }
     }
 
@@ -67,6 +68,43 @@ fn an_advantage_must_last_without_a_break() {
     }
     leader.catch_up(3);
     assert_eq!(leader.acts_within(ms(6000)).map(|(waited, _)| waited), Some(ms(5000)));
+}
+
+#[test]
+fn a_voter_that_fails_again_and_again_waits_longer_each_time() {
+    let mut leader = leader(1, &LAN, &[1, 1, 2]);
+    let waits = [(); 4].map(|()| {
+        leader.cluster.engine.term += 2;
+        leader.election.transfer_pause = Duration::ZERO;
+        leader.acts_within(ms(60_000)).expect("a move").0.as_secs()
+    });
+    assert_eq!(waits, [5, 10, 20, 20]);
+}
+
+#[test]
+fn an_outdated_distance_is_no_reason_to_lead() {
+    let mut leader = leader(2, &REGIONS, &[1; 5]);
+    leader.receive_pings();
+    assert_eq!(leader.reason(), Reason::Distance(ms(20)));
+    leader.cluster.voters.iter_mut().for_each(|voter| voter.round_trip = voter.round_trip.map(|_| ms(200)));
+    assert_eq!(leader.reason(), Reason::Election);
+}
+
+#[test]
+fn turns_follow_the_names_beside_an_older_version_and_end_after_a_split_vote() {
+    let after_a_crash = |is_mixed: bool| {
+        let mut node = Node::among(3, Raft, &LAN, &[1, 1, 2]).led_by(1);
+        node.pings.entry(MemberId(2)).and_modify(|candidacy| _ = candidacy.take_if(|_| is_mixed));
+        node.close_port();
+        node
+    };
+    assert_eq!([false, true].map(|is_mixed| after_a_crash(is_mixed).campaigns_after()), [0, 60].map(ms));
+
+    let mut node = after_a_crash(false);
+    node.campaigns_after();
+    (node.cluster.engine.term, node.cluster.engine.vote) =
+        (2, Vote { term: 2, voted_for: 3, committed: false });
+    assert_eq!(node.campaigns_after(), ms(230), "the random wait");
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub(super) fn voter(id: u64) -> Voter {
         is_caught_up: false,
         keeps_up: false,
         distance: None,
-        answers_pings: true,
+        round_trip: None,
     }
 }
 

@@ -234,7 +234,7 @@ impl Model {
             is_caught_up: is_caught_up(i),
             keeps_up: is_caught_up(i),
             distance: Some(self.distance(me, i)),
-            answers_pings: self.reaches(me, i),
+            round_trip: self.reaches(me, i).then(|| self.distance(me, i)),
             ..voter(id(i).0)
         });
         // Each leader begins with an entry of its own.
