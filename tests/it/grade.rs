@@ -136,10 +136,34 @@ fn a_policy_must_choose_the_leader_if_one_is_named() {
 }
 
 #[test]
+#[ignore = "long: .ci/run long"]
+fn a_slow_second_leader_and_a_leader_of_an_old_term_are_noticed() {
+    let (_, words, right, wrong) = BUGS[7];
+    let slow = "        if self.command == 'PUT' and time.monotonic() - max(node.answered.values()) > 1:\n            time.sleep(4.5)\n        # The caller may";
+    fails_at("partition", words, &["--stage", "8"], &[(right, wrong), ("        # The caller may", slow)]);
+
+    let ahead =
+        [(r#""term": self.term, "leaderId""#, r#""term": self.term + (self.role != "leader"), "leaderId""#)];
+    fails_at("leader", "is already in term", &["--stage", "2"], &ahead);
+}
+
+#[test]
+fn a_failed_grading_fails_even_if_nobody_reads_its_output() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for format in ["text", "json", "junit"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let output = grader(dir.path(), &["--output", format], &["false"]).stdout(writer).output();
+        assert_eq!(output.expect("it runs").status.code(), Some(1), "{format}");
+    }
+}
+
+#[test]
 fn a_node_that_does_not_start_is_explained() {
     for (right, wrong, words) in [
         ("def run(self) -> None:", "def run(self) -> None", "has a syntax error"),
         (r#"int(os.environ.get("PORT", "4000"))"#, "0", "listens on the wrong port"),
+        ("status, reply = 400,", "print('SyntaxError'); os._exit(1); _ =", "such as invalid JSON"),
         ("server.serve_forever()", "pass", "must keep running in the foreground"),
     ] {
         let (output, _) = grade_changed(&[(right, wrong)], &[]);

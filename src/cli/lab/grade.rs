@@ -124,7 +124,11 @@ impl Grade {
         progress.printed.into_inner()?;
         match self.output {
             Format::Text => self.conclude(&report)?,
-            Format::Json => output::data(serde_json::to_vec(&report).map_err(Failure::error)?)?,
+            Format::Json => {
+                // A reader that goes away must not turn a failed grading into exit code 0, as `output::data` would.
+                let json = serde_json::to_string(&report).map_err(Failure::error)?;
+                output::bytes(format!("{json}\n").as_bytes())?
+            }
             Format::Junit => output::print(report.junit())?,
         }
         if report.passed { Ok(()) } else { Err(Failure::passed(1)) }

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::io;
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -30,6 +31,9 @@ const LOOK: Duration = Duration::from_millis(20);
 const LAST_WORDS: Duration = Duration::from_millis(200);
 /// A server with one thread may first wait a second for each of two peers.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time for a write at a node that is cut off. Its server may wait for each peer in turn, and for earlier requests,
+/// and a late acknowledgement counts like any other.
+const CUT_OFF_TIMEOUT: Duration = Duration::from_secs(20);
 /// The least time for a start or an election, whatever the timeout. An interpreter may need it on a busy machine.
 const LEAST_PATIENCE: Duration = Duration::from_secs(8);
 
@@ -39,6 +43,8 @@ struct Node {
     /// The open ports of the links that lead to this node.
     relays: RefCell<Vec<AbortOnDropHandle<()>>>,
     output: Output,
+    /// True once it has opened its port, which shows that the program compiles.
+    has_listened: Cell<bool>,
 }
 
 pub struct Cluster<'a> {
@@ -92,22 +98,19 @@ impl<'a> Cluster<'a> {
         // A stage then draws the same numbers when it runs alone.
         *self.rng.borrow_mut() = SmallRng::seed_from_u64(self.options.seed ^ stage.number() as u64);
 
-        let outcome = tokio::select! { biased;
-            crash = self.crash() => Err(crash),
-            graded = stage.run(self) => Ok(graded),
+        // A crash and the failure of the request that has caused it come at about the same time, in either order.
+        let (mut running, mut crash) = (pin!(stage.run(self)), pin!(self.crash()));
+        let (crash, flaw) = tokio::select! { biased;
+            crash = &mut crash => (crash, timeout(LAST_WORDS, running).await.ok().and_then(Result::err)),
+            graded = &mut running => match graded {
+                Ok(()) => return Ok(Ok(())),
+                Err(flaw) => match timeout(LAST_WORDS, crash).await {
+                    Ok(crash) => (crash, Some(flaw)),
+                    Err(_) => return self.own_error.take().map_or(Ok(Err(flaw)), Err),
+                },
+            },
         };
-        let crash = match outcome {
-            Ok(Ok(())) => return Ok(Ok(())),
-            Ok(Err(flaw)) => {
-                // A request may have failed because the node was crashing at that moment.
-                let Ok(crash) = timeout(LAST_WORDS, self.crash()).await else {
-                    return self.own_error.take().map_or(Ok(Err(flaw)), Err);
-                };
-                crash
-            }
-            Err(crash) => crash,
-        };
-        Ok(Err(self.explain_crash(crash).await))
+        Ok(Err(self.explain_crash(crash).await.shown_by(flaw.iter().flat_map(|flaw| &flaw.evidence))))
     }
 
     pub fn size(&self) -> usize {
@@ -166,6 +169,12 @@ impl Cluster<'_> {
         let (port, this) = (self.port(node), &self.nodes[node]);
         self.waits(&format!("{} to listen on its PORT", name(node)));
         self.timeline.note_fault(format!("{} starts", name(node)));
+        // The node may speak as soon as it listens, and must then be reachable for the answer.
+        for link in self.links.iter().filter(|link| link.to == node) {
+            let relay = link.open().await.map_err(|error| self.give_up(error))?;
+            this.relays.borrow_mut().push(relay);
+        }
+
         let env = self.environment(node).map_err(|error| self.give_up(error))?;
         let process = Process::start(&self.options.command, &env, &this.output).map_err(|error| {
             let program = self.options.command[0].to_string_lossy();
@@ -182,16 +191,13 @@ impl Cluster<'_> {
             if Instant::now() > deadline {
                 let expected = format!("{} accepts connections on port {port}", name(node));
                 let happened = format!("it runs, but nothing listens there after {:.0?}", self.patience());
-                let hint = "It probably listens on the wrong port. Read the variable PORT, which differs for each node, and listen on 127.0.0.1 or 0.0.0.0.";
+                let hint = "It probably listens on the wrong port. Read the variable PORT, which differs for each node, and listen on 127.0.0.1 or 0.0.0.0. If it is only slow to start, build it before the grading, or raise --timeout.";
                 return Err(Flaw::new(expected, happened, hint).about(node));
             }
             sleep(LOOK).await;
         }
 
-        for link in self.links.iter().filter(|link| link.to == node) {
-            let relay = link.open().await.map_err(|error| self.give_up(error))?;
-            this.relays.borrow_mut().push(relay);
-        }
+        this.has_listened.set(true);
         Ok(())
     }
 
@@ -240,7 +246,8 @@ impl Cluster<'_> {
     async fn explain_crash(&self, (node, status): (usize, ExitStatus)) -> Box<Flaw> {
         self.timeline.note_fault(format!("{} ends by itself", name(node)));
         sleep(LAST_WORDS).await;
-        let hint = explain_end(status, &self.nodes[node].output.text());
+        let Node { output, has_listened, .. } = &self.nodes[node];
+        let hint = explain_end(status, &output.text(), has_listened.get());
         Flaw::new(format!("{} keeps running", name(node)), format!("it ended ({status})"), hint).about(node)
     }
 
@@ -294,14 +301,30 @@ impl Cluster<'_> {
         path: &str,
         body: &str,
     ) -> Call {
+        Call { client, ..self.call_within(REPLY_TIMEOUT, node, method, path, body).await }
+    }
+
+    /// Writes at a node that is cut off.
+    pub async fn write_behind_cut(&self, node: usize, key: &str, body: &str) -> Call {
+        self.call_within(CUT_OFF_TIMEOUT, node, Method::PUT, &format!("/key/{key}"), body).await
+    }
+
+    async fn call_within(
+        &self,
+        limit: Duration,
+        node: usize,
+        method: Method,
+        path: &str,
+        body: &str,
+    ) -> Call {
         let began = self.timeline.now();
-        let reply = timeout(REPLY_TIMEOUT, exchange(self.port(node), method.clone(), path, body)).await;
-        let reply = reply.unwrap_or_else(|_| Err(format!("timed out after {REPLY_TIMEOUT:?}")));
+        let reply = timeout(limit, exchange(self.port(node), method.clone(), path, body)).await;
+        let reply = reply.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")));
 
         let json =
             reply.as_ref().ok().and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default();
         let (path, body, ended) = (path.to_owned(), body.to_owned(), self.timeline.now());
-        Call { client, node, method, path, body, began, ended, reply, json }
+        Call { client: 0, node, method, path, body, began, ended, reply, json }
     }
 
     pub async fn call(&self, node: usize, method: Method, key: &str, body: &str) -> Call {

@@ -130,8 +130,9 @@ pub fn explain_spawn(program: &str, error: &io::Error) -> String {
 }
 
 /// The hint for a command that has ended by itself with this output.
-pub fn explain_end(status: ExitStatus, output: &str) -> &'static str {
-    let output = output.to_lowercase();
+pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'static str {
+    // JSON.parse throws a SyntaxError, too, so the words count only at the start.
+    let output = if has_listened { String::new() } else { output.to_lowercase() };
     let mentions = |words: &[&str]| words.iter().any(|word| output.contains(word));
     if mentions(&[
         "syntaxerror",
@@ -151,6 +152,6 @@ pub fn explain_end(status: ExitStatus, output: &str) -> &'static str {
     } else if status.success() {
         "The command must keep running in the foreground. Check that it starts its server, and then waits."
     } else {
-        "The node crashed. Its last lines should say why: an error in a request or from a peer must not end it."
+        "The node crashed. Its last lines should say why: an error in a request or from a peer, such as invalid JSON, must not end it."
     }
 }

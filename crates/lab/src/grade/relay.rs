@@ -3,6 +3,7 @@
 //! A link that is cut swallows everything, as a broken network does, so the sender learns of it only by a timeout. The
 //! port is open only while the receiver runs, so a dead node refuses connections, as it would without a relay.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -10,7 +11,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,10 +20,13 @@ use super::timeline::{Message, Timeline};
 const CHUNK_BYTES: usize = 16 * 1024;
 /// Limit of delayed chunks in one direction of a connection. Beyond it, the sender waits.
 const MAX_CHUNKS: usize = 256;
-/// Limit of connections on one link, so that a node that leaks them cannot use up the grader's files.
+/// Limit of connections on one link, so that a node that leaks them cannot use up the grader's files. The
+/// oldest one is closed.
 const MAX_CONNECTIONS: usize = 64;
 /// Chunks within this time are one message, such as the head and the body of a request.
 const ONE_MESSAGE: Duration = Duration::from_millis(5);
+/// The pause after a failed attempt to accept or to connect.
+const AGAIN: Duration = Duration::from_millis(10);
 const TEXT_BYTES: usize = 600;
 
 /// The faults of a link, which apply to both directions of its connections.
@@ -52,16 +55,16 @@ impl Link {
     }
 
     async fn accept(self, listener: TcpListener) {
-        let mut connections = JoinSet::new();
+        let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
         loop {
-            while connections.try_join_next().is_some() {}
-            if connections.len() >= MAX_CONNECTIONS {
-                connections.join_next().await;
-            }
             match listener.accept().await {
-                Ok((caller, _)) => drop(connections.spawn(self.clone().carry(caller))),
+                Ok((caller, _)) => {
+                    connections.retain(|connection| !connection.is_finished());
+                    connections.truncate(MAX_CONNECTIONS - 1);
+                    connections.push_front(AbortOnDropHandle::new(tokio::spawn(self.clone().carry(caller))));
+                }
                 // The caller has given up already, or files are short for a moment.
-                Err(_) => sleep(Duration::from_millis(10)).await,
+                Err(_) => sleep(AGAIN).await,
             }
         }
     }
@@ -71,7 +74,7 @@ impl Link {
         caller.set_nodelay(true)?;
         let mut rule = self.rule.subscribe();
         let is_cut = rule.borrow().is_cut;
-        let mut called = if is_cut { None } else { Some(connect(self.target).await?) };
+        let mut called = if is_cut { None } else { Some(self.connect().await) };
 
         if let Some(called) = &mut called {
             let ((caller_in, caller_out), (called_in, called_out)) = (caller.split(), called.split());
@@ -98,6 +101,16 @@ impl Link {
         }
     }
 
+    /// Waits for a receiver that is still starting. If it never listens, the stage fails, which ends this task.
+    async fn connect(&self) -> TcpStream {
+        loop {
+            match connect(self.target).await {
+                Ok(stream) => return stream,
+                Err(_) => sleep(AGAIN).await,
+            }
+        }
+    }
+
     /// Passes on the bytes of one direction in their order, each after the delay at which it was sent.
     async fn pass(
         &self,
@@ -109,7 +122,7 @@ impl Link {
         let (delayed, mut due) = mpsc::channel(MAX_CHUNKS);
         let reading = async move {
             let mut last = None;
-            // What a node has sent before it reset the connection still arrives.
+            // Bytes that a node has sent before it reset the connection still arrive.
             while let Ok(Some(chunk)) = next_chunk(&mut input).await {
                 let delay = self.rule.borrow().delay;
                 self.note(from, to, &chunk, Some(delay), &mut last);

@@ -56,6 +56,11 @@ impl Call {
         self.field("leaderId", "leader_id")?.as_str()
     }
 
+    /// For replies of `/status`: whether this node is in a later term than that one.
+    pub fn is_ahead_of(&self, other: &Call) -> bool {
+        self.json["term"].as_f64().zip(other.json["term"].as_f64()).is_some_and(|(mine, its)| mine > its)
+    }
+
     /// For a read: the value, or `Some(None)` for a missing key. `None` for any other reply.
     pub fn value(&self) -> Option<Option<&Value>> {
         match self.status()? {

@@ -24,7 +24,8 @@ pub async fn leader(cluster: &Cluster<'_>) -> Graded {
 
     cluster.waits("a timeout, in which the leader must stay");
     let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer.";
-    stays(cluster, &agreement, cluster.options.timeout + SLACK * 2, "without any fault", hint).await
+    stays(cluster, &cluster.all(), &agreement, cluster.options.timeout + SLACK * 2, "without any fault", hint)
+        .await
 }
 
 pub async fn replication(cluster: &Cluster<'_>) -> Graded {
@@ -192,7 +193,7 @@ pub async fn partition(cluster: &Cluster<'_>) -> Graded {
     cluster.waits(&format!("{} to stop acknowledging writes", name(old)));
     loop {
         let is_late = cut_at.elapsed() > cluster.options.timeout * 2 + SLACK * 2;
-        let write = cluster.call_quietly(0, old, Method::PUT, &majority.path, "\"minority\"").await;
+        let write = cluster.write_behind_cut(old, &key, "\"minority\"").await;
         if !write.is_success() {
             cluster.timeline().note_call(&write);
             break;
@@ -231,14 +232,25 @@ pub async fn disruption(cluster: &Cluster<'_>) -> Graded {
     let (Ok((_, away)) | Err(away)) = cluster.until(&[follower], "/status", rest, has_new_term).await;
 
     let hint = "The leader must go on serving the other follower. It needs a timeout for each message, and must not wait for one follower before it sends to the next.";
-    stays(cluster, &before, Duration::ZERO, "while one follower was cut off", hint).await?;
+    stays(
+        cluster,
+        &cluster.others(follower),
+        &before,
+        Duration::ZERO,
+        "while one follower was cut off",
+        hint,
+    )
+    .await?;
 
     cluster.heal();
     let hint = "A node that is cut off raises its term with each election, and that term deposes the leader when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
     let when = format!("when {} returned", name(follower));
     let settled = async {
-        cluster.whole().await?;
-        stays(cluster, &before, cluster.options.timeout / 2, &when, hint).await
+        // The disruption may leave the nodes without an agreement, and is then still the fault to explain.
+        let agreed = cluster.whole().await;
+        stays(cluster, &cluster.all(), &before, cluster.options.timeout / 2, &when, hint)
+            .await
+            .and(agreed.map(drop))
     };
     settled.await.map_err(|mut flaw| {
         flaw.evidence.insert(1.min(flaw.evidence.len()), away[0].clone());
@@ -268,15 +280,22 @@ async fn by_policy(cluster: &Cluster<'_>, nodes: &[usize]) -> Graded<Agreement> 
     Err(flaw.about(wanted).shown_by([other.of_leader()]).perhaps_by_chance())
 }
 
-/// The leader must keep its role and its term, now and for this time.
-async fn stays(cluster: &Cluster<'_>, before: &Agreement, time: Duration, when: &str, hint: &str) -> Graded {
+/// The leader must keep its role and its term, now and for this time, and none of these nodes may begin a later one.
+async fn stays(
+    cluster: &Cluster<'_>,
+    nodes: &[usize],
+    before: &Agreement,
+    time: Duration,
+    when: &str,
+    hint: &str,
+) -> Graded {
     let (was, leader) = (before.of_leader(), name(before.leader));
     let has_changed = |it: &Call| it.is_success() && (!it.leads() || it.json["term"] != was.json["term"]);
-    let is_usurper = |it: &Call| it.node != was.node && it.leads();
+    let is_usurper = |it: &Call| it.node != was.node && (it.leads() || it.is_ahead_of(was));
     let changed = |statuses: &[Call]| {
         statuses.iter().find(|it| it.node == was.node && has_changed(it) || is_usurper(it)).cloned()
     };
-    let Ok((now, _)) = cluster.until(&cluster.all(), "/status", time, changed).await else { return Ok(()) };
+    let Ok((now, _)) = cluster.until(nodes, "/status", time, changed).await else { return Ok(()) };
 
     let expected = format!("{leader} stays the leader of term {}", was.json["term"]);
     let role = now.json["role"].as_str().unwrap_or("without a role");

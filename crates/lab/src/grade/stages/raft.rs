@@ -33,7 +33,8 @@ pub async fn durability(cluster: &Cluster<'_>) -> Graded {
     cluster.isolate(old);
     let (key, rest) = (cluster.key("paid"), cluster.others(old));
     let (write, elected) =
-        tokio::join!(cluster.call(old, Method::PUT, &key, "true"), cluster.leader_among(&rest, NO_ELECTION));
+        tokio::join!(cluster.write_behind_cut(old, &key, "true"), cluster.leader_among(&rest, NO_ELECTION));
+    cluster.timeline().note_call(&write);
     elected?;
     cluster.replicate(&rest, &cluster.key("later"), json!(true)).await?;
     cluster.heal();
@@ -95,7 +96,7 @@ async fn strike(cluster: &Cluster<'_>, clients: &Clients) -> Graded {
     let elected = cluster.leader_among(&cluster.others(old), NO_ELECTION).await;
     sleep(WORK).await;
 
-    // This read waits for the node, so it arrives before any of the node's timers can fire.
+    // This read waits for the node, so it has a chance to come before the node's timers.
     let waking = async {
         sleep(PAUSE).await;
         cluster.pause(old, false);

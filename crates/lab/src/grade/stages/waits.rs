@@ -28,12 +28,14 @@ impl Agreement {
 
 /// The one node that leads, if all others name it.
 pub fn agreed_leader(statuses: &[Call]) -> Option<usize> {
-    let leader = statuses.iter().find(|status| status.leads())?.node;
-    statuses.iter().all(|status| status.node == leader || follows(status, leader)).then_some(leader)
+    let leader = statuses.iter().find(|status| status.leads())?;
+    statuses.iter().all(|status| status.node == leader.node || follows(status, leader)).then_some(leader.node)
 }
 
-fn follows(status: &Call, leader: usize) -> bool {
-    status.json["role"] == "follower" && status.leader_id() == Some(&name(leader))
+/// A node in a later term ignores the leader, whatever name it reports.
+fn follows(status: &Call, leader: &Call) -> bool {
+    let names_it = status.leader_id() == Some(&name(leader.node));
+    status.json["role"] == "follower" && names_it && !status.is_ahead_of(leader)
 }
 
 pub fn names(nodes: impl IntoIterator<Item = usize>) -> String {
@@ -99,8 +101,10 @@ impl Cluster<'_> {
         let silent = statuses.iter().find(|status| !status.is_success());
         let names_url =
             statuses.iter().find(|status| status.leader_id().is_some_and(|id| id.contains("://")));
+        let leader = statuses.iter().find(|status| status.leads());
         let stray =
-            statuses.iter().find(|it| !it.leads() && !leaders.iter().any(|leader| follows(it, *leader)));
+            statuses.iter().find(|it| !it.leads() && leader.is_some_and(|leader| !follows(it, leader)));
+        let ahead = stray.zip(leader).filter(|(stray, leader)| stray.is_ahead_of(leader));
 
         let (happened, hint, culprit) = match (silent, names_url, &leaders[..]) {
             (Some(silent), ..) => (
@@ -118,6 +122,17 @@ impl Cluster<'_> {
                 format!("{} leads alone, and no node has sent anything to its PEERS", names(leaders.clone())),
                 "A leader must send heartbeats to the URLs in PEERS. The grader puts a relay behind each, so do not guess the ports.",
                 stray,
+            ),
+            (_, _, [_]) if let Some((stray, leader)) = ahead => (
+                format!(
+                    "{} leads term {}, but {} is already in term {}",
+                    name(leader.node),
+                    leader.json["term"],
+                    name(stray.node),
+                    stray.json["term"]
+                ),
+                "A node ignores a leader of an older term, and then times out again. Return the term in the reply to each heartbeat: a leader that sees a later one must adopt it, and win a term above it.",
+                Some(stray),
             ),
             (_, _, [leader]) => (
                 format!("{} leads, but {} does not follow it", name(*leader), names(stray.map(|it| it.node))),
@@ -180,14 +195,21 @@ impl Cluster<'_> {
             Err(reads) => reads,
         };
 
+        // A node that follows no leader gets no data, and that is then the fault to explain.
+        let statuses = self.poll(nodes, "/status").await;
+        let Some(leader) = agreed_leader(&statuses) else {
+            return Err(self
+                .disagreement(&statuses, "The leader must go on sending heartbeats.")
+                .perhaps_by_chance());
+        };
+
         let stale = reads.iter().find(|read| !is_current(read)).expect("not all were current");
         let result = value.as_ref().map_or("404".to_owned(), Value::to_string);
         let expected =
             format!("every running node returns {result} for {} within {:.0?}", write.path, self.patience());
         let flaw = Flaw::new(expected, format!("{} {}", name(stale.node), returned(stale)), hint);
         // An election can lose a write that was acknowledged a moment before, which the chapter allows.
-        let still_leads = self.poll(&[write.node], "/status").await[0].leads();
-        Err(if still_leads { flaw } else { flaw.perhaps_by_chance() }.shown_by([write, stale]))
+        Err(if leader == write.node { flaw } else { flaw.perhaps_by_chance() }.shown_by([write, stale]))
     }
 
     /// Writes a value, and waits until these nodes all have it.
