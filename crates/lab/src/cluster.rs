@@ -16,6 +16,8 @@ use tokio::process::{Child, Command};
 /// The range is below the ports of outgoing connections, because such a connection could take a port before
 /// the node does.
 const PORTS: Range<u16> = 22_000..32_000;
+/// The ports of three nodes and their six links, and one that reserves them.
+pub(crate) const BLOCK: u16 = 10;
 /// The time to wait for the end of the cluster, because nodes drain before they stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The file with the output of the cluster.
@@ -76,13 +78,26 @@ impl Cluster {
 }
 
 /// Finds `count` free ports in a row, and returns the first.
-pub(crate) fn free_ports(count: u16) -> u16 {
+fn free_ports(count: u16) -> u16 {
     loop {
         let first = rand::rng().random_range(PORTS);
         if (first..first + count).try_for_each(check_free).is_ok() {
             return first;
         }
     }
+}
+
+/// Finds a block of [`BLOCK`] free ports, and returns the first. As long as the listener on its last port lives, no
+/// other process takes that block, even while the other ports are closed.
+pub(crate) fn reserve_block() -> io::Result<(u16, TcpListener)> {
+    let blocks = PORTS.len() as u16 / BLOCK;
+    let start = rand::rng().random_range(0..blocks);
+    let reserve = |block: u16| {
+        let first = PORTS.start + (start + block) % blocks * BLOCK;
+        let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, first + BLOCK - 1)).ok()?;
+        (first..first + BLOCK - 1).try_for_each(check_free).ok().map(|()| (first, holder))
+    };
+    (0..blocks).find_map(reserve).ok_or_else(|| io::Error::other(format!("no ports are free in {PORTS:?}")))
 }
 
 fn check_free(port: u16) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::io;
+use std::net::TcpListener;
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use super::relay::{Link, Rule};
 use super::stages::{Flaw, Graded, Stage};
 use super::timeline::{Call, Timeline};
 use super::{Audience, Options, name};
-use crate::cluster::free_ports;
+use crate::cluster::{BLOCK, reserve_block};
 
 /// The time between two looks at the processes, or at a port that is not open yet.
 const LOOK: Duration = Duration::from_millis(20);
@@ -55,6 +56,7 @@ pub struct Cluster<'a> {
     nodes: Vec<Node>,
     dir: TempDir,
     first_port: u16,
+    _reservation: TcpListener,
     links: Vec<Link>,
     timeline: Timeline,
     rng: RefCell<SmallRng>,
@@ -67,7 +69,8 @@ pub struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     pub fn new(size: usize, options: &'a Options, audience: &'a dyn Audience) -> io::Result<Self> {
         // Each node has a port, and so has each link.
-        let (first_port, timeline) = (free_ports((size * size) as u16), Timeline::new());
+        assert!(size * size < BLOCK.into(), "{size} nodes need more ports than a block has");
+        let ((first_port, _reservation), timeline) = (reserve_block()?, Timeline::new());
         let pairs =
             (0..size).flat_map(|from| (0..size).map(move |to| (from, to))).filter(|(from, to)| from != to);
         let links = pairs.zip(first_port + size as u16..).map(|((from, to), port)| {
@@ -82,6 +85,7 @@ impl<'a> Cluster<'a> {
             nodes: (0..size).map(|_| Node::default()).collect(),
             dir: tempfile::Builder::new().prefix("bellwether-grade-").tempdir()?,
             first_port,
+            _reservation,
             links: links.collect(),
             timeline,
             rng: RefCell::new(SmallRng::seed_from_u64(options.seed)),
@@ -169,6 +173,8 @@ impl Cluster<'_> {
         let (port, this) = (self.port(node), &self.nodes[node]);
         self.waits(&format!("{} to listen on its PORT", name(node)));
         self.timeline.note_fault(format!("{} starts", name(node)));
+        // The relays of its last run hold their ports until their tasks have ended.
+        drop(join_all(this.relays.take()).await);
         // The node may speak as soon as it listens, and must then be reachable for the answer.
         for link in self.links.iter().filter(|link| link.to == node) {
             let relay = link.open().await.map_err(|error| self.give_up(error))?;
@@ -255,7 +261,7 @@ impl Cluster<'_> {
     pub fn kill(&self, node: usize) {
         let this = &self.nodes[node];
         drop(this.process.take());
-        this.relays.take();
+        this.relays.borrow().iter().for_each(AbortOnDropHandle::abort);
         this.output.add(b"\n[killed by the grader]\n");
         self.timeline.note_fault(format!("{} is killed", name(node)));
     }

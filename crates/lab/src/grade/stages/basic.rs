@@ -243,7 +243,7 @@ pub async fn disruption(cluster: &Cluster<'_>) -> Graded {
     .await?;
 
     cluster.heal();
-    let hint = "A node that is cut off raises its term with each election, and that term deposes the leader when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
+    let hint = "A node that is cut off starts one election after another, and deposes the leader with its new term when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
     let when = format!("when {} returned", name(follower));
     let settled = async {
         // The disruption may leave the nodes without an agreement, and is then still the fault to explain.
