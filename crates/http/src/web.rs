@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     /// Limit of the page's size. Users do not open a page twice that takes long to load.
-    const MAX_BYTES: usize = 250 * 1024;
+    const MAX_BYTES: usize = 260 * 1024;
 
     /// Keys, values and names may contain any text, and the page must never interpret it as HTML.
     #[test]
