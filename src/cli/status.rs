@@ -58,7 +58,8 @@ impl Status {
             false => output::print(table(&rows, &silent, &unreachable))?,
         }
         for row in rows.iter().filter(|_| !self.json) {
-            if let Some(reason) = &row.leader_reason {
+            // Nobody wonders why a single node leads.
+            if let Some(reason) = row.leader_reason.as_ref().filter(|reason| reason.name != "only-voter") {
                 output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
             }
         }
