@@ -148,6 +148,21 @@ fn a_slow_second_leader_and_a_leader_of_an_old_term_are_noticed() {
 }
 
 #[test]
+fn a_node_may_call_its_peers_before_it_listens() {
+    let calls = "__main__\":\n    for peer in PEERS:\n        with contextlib.suppress(OSError):\n            urllib.request.urlopen(peer)";
+    let (output, _) = grade_changed(&[("__main__\":", calls)], &["--stage", "leader"]);
+    assert!(output.status.success(), "{}", told(&output));
+}
+
+#[test]
+#[ignore = "long: .ci/run long"]
+fn a_port_that_is_not_free_after_a_restart_is_explained() {
+    let no_reuse = "__main__\":\n    ThreadingHTTPServer.allow_reuse_address = False";
+    let (output, _) = grade_changed(&[("__main__\":", no_reuse)], &["--stage", "return"]);
+    assert!(output.status.code() == Some(1) && told(&output).contains("SO_REUSEADDR"), "{}", told(&output));
+}
+
+#[test]
 fn a_failed_grading_fails_even_if_nobody_reads_its_output() {
     let dir = tempfile::tempdir().expect("a directory");
     for format in ["text", "json", "junit"] {

@@ -131,9 +131,13 @@ pub fn explain_spawn(program: &str, error: &io::Error) -> String {
 
 /// The hint for a command that has ended by itself with this output.
 pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'static str {
-    // JSON.parse throws a SyntaxError, too, so the words count only at the start.
-    let output = if has_listened { String::new() } else { output.to_lowercase() };
-    let mentions = |words: &[&str]| words.iter().any(|word| output.contains(word));
+    let output = output.to_lowercase();
+    if output.contains("address already in use") || output.contains("eaddrinuse") {
+        return "Its port is in use. Listen on the port in the variable PORT, which differs for each node, and on no fixed one. To listen there again right after a restart, set SO_REUSEADDR (allow_reuse_address in Python).";
+    }
+
+    // JSON.parse throws a SyntaxError, too, so the other words count only at the first start.
+    let mentions = |words: &[&str]| !has_listened && words.iter().any(|word| output.contains(word));
     if mentions(&[
         "syntaxerror",
         "syntax error",
@@ -143,8 +147,6 @@ pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'st
         "could not compile",
     ]) {
         "The program has a syntax error, or does not compile. Its last lines name the place."
-    } else if mentions(&["address already in use", "eaddrinuse"]) {
-        "Its port is in use. Listen on the port in the variable PORT, which differs for each node, and on no fixed one."
     } else if status.code() == Some(127) {
         "The shell did not find a program or an interpreter. Install it, or check PATH."
     } else if mentions(&["can't open file", "cannot find module", "no module named", "no such file"]) {

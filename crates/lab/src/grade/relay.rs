@@ -25,7 +25,7 @@ const MAX_CHUNKS: usize = 256;
 const MAX_CONNECTIONS: usize = 64;
 /// Chunks within this time are one message, such as the head and the body of a request.
 const ONE_MESSAGE: Duration = Duration::from_millis(5);
-/// The pause after a failed attempt to accept or to connect.
+/// The pause after a failed attempt to accept.
 const AGAIN: Duration = Duration::from_millis(10);
 const TEXT_BYTES: usize = 600;
 
@@ -74,7 +74,8 @@ impl Link {
         caller.set_nodelay(true)?;
         let mut rule = self.rule.subscribe();
         let is_cut = rule.borrow().is_cut;
-        let mut called = if is_cut { None } else { Some(self.connect().await) };
+        // A receiver that is still starting must not keep the caller waiting, or two such nodes would wait for each other.
+        let mut called = if is_cut { None } else { Some(connect(self.target).await?) };
 
         if let Some(called) = &mut called {
             let ((caller_in, caller_out), (called_in, called_out)) = (caller.split(), called.split());
@@ -98,16 +99,6 @@ impl Link {
         tokio::select! { biased;
             _ = rule.wait_for(|rule| !rule.is_cut) => Ok(()),
             (sent, _) = swallowing => sent,
-        }
-    }
-
-    /// Waits for a receiver that is still starting. If it never listens, the stage fails, which ends this task.
-    async fn connect(&self) -> TcpStream {
-        loop {
-            match connect(self.target).await {
-                Ok(stream) => return stream,
-                Err(_) => sleep(AGAIN).await,
-            }
         }
     }
 
