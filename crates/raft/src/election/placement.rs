@@ -31,6 +31,8 @@ const CLEAR_FACTOR: u32 = 2;
 const CLEAR_GAIN: Duration = Duration::from_millis(10);
 /// The time for which a ping counts. It outlasts the election that follows the sender's crash.
 const PING_LIFE: Duration = Duration::from_secs(5);
+/// The time for which the last ping of a failed voter still tells who its neighbours are.
+const SITE_MEMORY: Duration = Duration::from_secs(300);
 
 /// What a voter says about itself.
 #[derive(Clone, Debug)]
@@ -100,7 +102,7 @@ impl Pings {
 
     pub fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
         self.heard.retain(|_, at| now - *at <= PING_LIFE);
-        self.candidacies.retain(|_, (at, _)| now - *at <= PING_LIFE);
+        self.candidacies.retain(|_, (at, _)| now - *at <= SITE_MEMORY);
 
         self.heard.insert(from, now);
         self.candidacies.extend(candidacy.map(|candidacy| (from, (now, candidacy))));
@@ -109,6 +111,10 @@ impl Pings {
     fn candidacy(&self, now: Instant, voter: MemberId) -> Option<&Candidacy> {
         let (at, candidacy) = self.candidacies.get(&voter)?;
         (now - *at <= PING_LIFE).then_some(candidacy)
+    }
+
+    fn last_distance(&self, from: MemberId, to: MemberId) -> Option<Duration> {
+        self.candidacies.get(&from)?.1.distances.get(&to).copied()
     }
 
     pub fn priority(&self, now: Instant, voter: MemberId) -> u32 {
@@ -249,11 +255,12 @@ impl Placement<'_> {
         }
     }
 
-    /// The round trip between two voters, as either of them knows it, even if one of them has just stopped.
+    /// The round trip between two voters, as either of them knows it, even if one of them has stopped.
     fn between(&self, a: MemberId, b: MemberId) -> Option<Duration> {
         let known = |from: MemberId, to: MemberId| {
             let to = self.cluster.voter(to)?;
-            self.distance(from, to).or(to.distance.filter(|_| from == self.me))
+            let last = if from == self.me { to.distance } else { self.pings.last_distance(from, to.id) };
+            self.distance(from, to).or(last)
         };
         known(a, b).into_iter().chain(known(b, a)).min()
     }

@@ -169,6 +169,14 @@ fn a_leader_that_won_in_another_site_hands_back_to_a_neighbour_of_the_failed_one
     assert_eq!(after(1, 4, &REGIONS).hands_over_to(), None, "the failed leader had none");
     assert_eq!(after(1, 2, &[0, 40, 80]).hands_over_to(), None);
 
+    // The failed leader stays down, so only its own last ping says who was near it.
+    let mut lasting = after(2, 4, &REGIONS);
+    lasting.receive_pings();
+    lasting.pings.remove(&MemberId(2));
+    lasting.pings.values_mut().flatten().for_each(|it| _ = it.distances.remove(&MemberId(2)));
+    (lasting.voter(2).round_trip, lasting.voter(2).keeps_up) = (None, false);
+    assert_eq!(lasting.hands_over_to(), Some(3));
+
     let mut handed_back = after(4, 3, &REGIONS);
     handed_back.election.on_appointment(Appointment { term: 0, to: MemberId(3), by_operator: false });
     assert_eq!(handed_back.hands_over_to(), None, "it would go back and forth");
