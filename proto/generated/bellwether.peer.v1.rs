@@ -210,6 +210,9 @@ pub struct Ping {
     /// Only in the pings that measure the round trip, and only under ELECTION=raft. Older versions send none.
     #[prost(message, optional, tag = "2")]
     pub candidacy: ::core::option::Option<Candidacy>,
+    /// The sender's wall clock, in milliseconds since the Unix epoch, for the diagnosis of wrong clocks. 0: unknown.
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
 }
 /// How good a leader the sender would be.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -778,6 +781,44 @@ pub struct MembersRefused {
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RelayRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<Header>,
+    #[prost(string, tag = "2")]
+    pub method: ::prost::alloc::string::String,
+    /// The path and the query.
+    #[prost(string, tag = "3")]
+    pub target: ::prost::alloc::string::String,
+    /// Without the client's credentials, which the sender has checked.
+    #[prost(message, repeated, tag = "4")]
+    pub headers: ::prost::alloc::vec::Vec<HttpHeader>,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub body: ::prost::bytes::Bytes,
+    /// The client's IP address and port.
+    #[prost(string, tag = "6")]
+    pub client: ::prost::alloc::string::String,
+    /// Absent if the client has not logged in.
+    #[prost(message, optional, tag = "7")]
+    pub caller: ::core::option::Option<super::super::log::v1::Caller>,
+}
+/// The first part has the status and the headers of the response, and the others its body.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RelayPart {
+    #[prost(uint32, tag = "1")]
+    pub status: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub headers: ::prost::alloc::vec::Vec<HttpHeader>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub chunk: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HttpHeader {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Unfit {
@@ -1218,6 +1259,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "ChangeMembers"));
             self.inner.unary(req, path, codec).await
         }
+        /// Passes on an HTTP request of a client that cannot reach the receiver. Older versions do not have this call.
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RelayRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::RelayPart>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/bellwether.peer.v1.Peer/Relay",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "Relay"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1325,6 +1391,17 @@ pub mod peer_server {
             tonic::Response<super::ChangeMembersReply>,
             tonic::Status,
         >> + Send;
+        /// Server streaming response type for the Relay method.
+        type RelayStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::RelayPart, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Passes on an HTTP request of a client that cannot reach the receiver. Older versions do not have this call.
+        fn relay(
+            &self,
+            request: tonic::Request<super::RelayRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::RelayStream>, tonic::Status>> + Send;
     }
     #[derive(Debug)]
     pub struct PeerServer<T> {
@@ -1970,6 +2047,52 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/bellwether.peer.v1.Peer/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: Peer>(pub Arc<T>);
+                    impl<
+                        T: Peer,
+                    > tonic::server::ServerStreamingService<super::RelayRequest>
+                    for RelaySvc<T> {
+                        type Response = super::RelayPart;
+                        type ResponseStream = T::RelayStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RelayRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -104,6 +104,16 @@ impl From<Error> for Failure {
             Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
             Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
+            Error::Unreachable { why } if why.contains("certificate expired") => {
+                (Exit::Error, Some("renew the node's certificate, unless this machine's clock is wrong"))
+            }
+            Error::Unreachable { why } if why.contains("CertificateExpired") => {
+                (Exit::Error, Some("the node finds your certificate (--cert) expired: renew it"))
+            }
+            Error::Unreachable { why } if why.contains("not valid yet") => (
+                Exit::Error,
+                Some("check the clocks of this machine, and of the one that issued the certificate"),
+            ),
             // Either side may have rejected the other's certificate.
             Error::Unreachable { why } if why.to_lowercase().contains("certificate") => {
                 let hint =

@@ -6,6 +6,7 @@
 //! `node` talks to a running `up`. `bench` uses `bellwether_load`. No subcommand decides anything about
 //! replication.
 
+mod alarm;
 mod at;
 mod bench;
 mod certs;
@@ -21,6 +22,7 @@ mod elect;
 mod endpoints;
 mod etcd;
 mod etcd_data;
+mod every_member;
 mod export;
 mod failure;
 mod formats;
@@ -137,6 +139,8 @@ enum Command {
     Doctor(doctor::Doctor),
     /// Show the role, term and readiness of every node
     Status(status::Status),
+    /// List or clear the alarms that refuse writes
+    Alarm(alarm::Alarm),
     /// Show how much space the keys take, by prefix
     Du(du::Du),
     /// Show the busiest clients and key prefixes of the last ten seconds
@@ -209,6 +213,7 @@ impl Cli {
             Command::Lease(lease) => lease.run(),
             Command::Doctor(doctor) => doctor.run(),
             Command::Status(status) => status.run(),
+            Command::Alarm(alarm) => alarm.run(),
             Command::Du(du) => du.run(),
             Command::Top(top) => top.run(),
             Command::Member(member) => member.run(),

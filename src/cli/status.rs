@@ -3,12 +3,21 @@
 
 mod live;
 
-use std::collections::BTreeSet;
+use std::time::Duration;
+
+use http::Method;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
 use super::endpoints::{self, Call, Endpoints};
-use super::{Exit, Failure, output, upgrade};
+use super::{Exit, Failure, every_member, output, upgrade};
+
+/// The time for the verdict, for which a node asks the other members.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The address of a member for a user who has not logged in.
+const HIDDEN: &str = "-";
 
 #[derive(Debug, clap::Args)]
 pub struct Status {
@@ -31,11 +40,22 @@ pub struct Status {
 /// One node in the table.
 struct Row {
     endpoint: String,
+    /// A client whose only endpoint leads to this node.
+    client: Client,
     status: NodeStatus,
+    /// The members that the node misses, if it does not list its members.
+    hidden_silent: Vec<String>,
     /// Whether the node reports that it is ready, and otherwise why not.
     ready: Result<String, String>,
     log_format: Option<LogFormat>,
     leader_reason: Option<LeaderReason>,
+}
+
+/// The part of `GET /v1/diagnosis` that this command shows.
+#[derive(Deserialize)]
+struct Health {
+    verdict: String,
+    headline: String,
 }
 
 impl Status {
@@ -50,9 +70,12 @@ impl Status {
             return Err(Error::Unreachable { why }.into());
         }
         let silent = silent(&rows);
+        // `--ready` is for scripts that poll.
+        let health =
+            if self.ready { None } else { endpoints::run(Call::Read, async { Ok(health(&rows).await) })? };
         match self.json {
             true => {
-                rows.iter().try_for_each(|row| output::line(row.json()))?;
+                rows.iter().try_for_each(|row| output::line(row.json(health.as_ref())))?;
                 silent.iter().try_for_each(|member| output::line(silent_json(member)))?;
             }
             false => output::print(table(&rows, &silent, &unreachable))?,
@@ -62,6 +85,13 @@ impl Status {
             if let Some(reason) = row.leader_reason.as_ref().filter(|reason| reason.name != "only-voter") {
                 output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
             }
+        }
+        if let Some(Health { verdict, headline }) =
+            health.filter(|health| health.verdict != "healthy" && !self.json)
+        {
+            output::note(output::cell(&format!(
+                "the cluster is {verdict}: {headline} `bellwether doctor` says more"
+            )));
         }
         // A node that is behind may not know the newest format yet.
         let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
@@ -79,65 +109,76 @@ impl Status {
     }
 }
 
-/// The answer of each endpoint.
-type Answers = Vec<(String, Result<NodeStatus, Error>)>;
-
-/// Asks the endpoints for their status, and then the other members that they name.
-pub async fn of_all_members(client: &Client) -> Answers {
-    let mut answers = client.status().await;
-    if let Ok(others) = client.of(not_asked(&answers)) {
-        answers.extend(others.status().await);
-    }
-    answers
-}
-
 /// Returns all nodes that answer, and the errors of the other endpoints.
 async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
     let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
-    for (endpoint, answer) in of_all_members(client).await {
-        match answer {
+    for asked in every_member::ask(client).await {
+        let (client, at) = (asked.client.clone(), asked.endpoint().to_owned());
+        match asked.status {
             Ok(status) => {
-                let ready = client.readiness_of(&endpoint).await;
-                let ready = ready.unwrap_or_else(|error| Err(error.to_string()));
-                let log_format = client.log_format_of(&endpoint).await.ok().flatten();
+                let ready = client.readiness_of(&at).await.unwrap_or_else(|error| Err(error.to_string()));
+                let log_format = client.log_format_of(&at).await.ok().flatten();
                 let leader_reason = match status.leads() {
-                    true => client.leader_reason_of(&endpoint).await.ok().flatten(),
+                    true => client.leader_reason_of(&at).await.ok().flatten(),
                     false => None,
                 };
-                rows.push(Row { endpoint, status, ready, log_format, leader_reason });
+                let hidden_silent =
+                    if status.members.is_empty() { hidden_silent(&client).await } else { Vec::new() };
+                rows.push(Row {
+                    endpoint: asked.url,
+                    client,
+                    status,
+                    hidden_silent,
+                    ready,
+                    log_format,
+                    leader_reason,
+                });
             }
-            Err(Error::Unreachable { why }) => unreachable.push((endpoint, why)),
-            Err(error) => unreachable.push((endpoint, error.to_string())),
+            Err(Error::Unreachable { why }) => unreachable.push((asked.url, why)),
+            Err(error) => unreachable.push((asked.url, error.to_string())),
         }
     }
     (rows, unreachable)
 }
 
-/// The addresses of members that the answers name, but that did not answer themselves.
-fn not_asked(answers: &Answers) -> BTreeSet<String> {
-    let heard = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let named = heard().flat_map(|status| &status.members);
-    let answered = |member: &&MemberStatus| {
-        heard().any(|status| status.node_id == member.node_id)
-            || answers.iter().any(|(endpoint, _)| *endpoint == member.url)
-    };
-    named.filter(|member| !answered(member)).map(|member| member.url.clone()).collect()
+/// `None` if the node does not answer in time, or runs a version without it.
+async fn get<T: DeserializeOwned>(node: &Client, path: &str) -> Option<T> {
+    let asking = tokio::time::timeout(VERDICT_TIMEOUT, node.request(Method::GET, path, String::new()));
+    serde_json::from_slice(&asking.await.ok()?.ok()?).ok()
+}
+
+async fn hidden_silent(node: &Client) -> Vec<String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Reply {
+        silent_members: Vec<String>,
+    }
+    get::<Reply>(node, "/status?limit=0").await.map(|reply| reply.silent_members).unwrap_or_default()
+}
+
+/// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
+async fn health(rows: &[Row]) -> Option<Health> {
+    let judges = rows.iter().filter(|row| !row.status.members.is_empty());
+    get(&judges.max_by_key(|row| (row.status.leads(), row.status.term))?.client, "/v1/diagnosis").await
 }
 
 /// Members that other nodes know, but that did not answer.
 fn silent(rows: &[Row]) -> Vec<MemberStatus> {
     let mut silent: Vec<MemberStatus> = Vec::new();
-    for member in rows.iter().flat_map(|row| &row.status.members) {
+    let hidden = rows.iter().flat_map(|row| &row.hidden_silent);
+    let hidden = hidden.map(|name| MemberStatus { node_id: name.clone(), url: HIDDEN.to_owned() });
+    for member in rows.iter().flat_map(|row| row.status.members.clone()).chain(hidden) {
         let heard = rows.iter().any(|row| row.status.node_id == member.node_id);
         if !heard && silent.iter().all(|known| known.node_id != member.node_id) {
-            silent.push(member.clone());
+            silent.push(member);
         }
     }
     silent
 }
 
 fn silent_json(member: &MemberStatus) -> serde_json::Value {
-    serde_json::json!({"endpoint": member.url, "nodeId": member.node_id, "role": "silent", "ready": false})
+    let endpoint = Some(&member.url).filter(|url| *url != HIDDEN);
+    serde_json::json!({"endpoint": endpoint, "nodeId": member.node_id, "role": "silent", "ready": false})
 }
 
 fn silent_cells(member: &MemberStatus) -> [String; COLUMNS] {
@@ -150,7 +191,7 @@ fn silent_cells(member: &MemberStatus) -> [String; COLUMNS] {
 }
 
 impl Row {
-    fn json(&self) -> serde_json::Value {
+    fn json(&self, health: Option<&Health>) -> serde_json::Value {
         serde_json::json!({
             "endpoint": self.endpoint,
             "nodeId": self.status.node_id,
@@ -171,6 +212,7 @@ impl Row {
             "rollbackPossible": self.log_format.map(|format| format.rollback_possible),
             "ready": self.ready.is_ok(),
             "notReady": self.ready.as_ref().err(),
+            "verdict": health.map(|health| &health.verdict),
         })
     }
 
@@ -280,7 +322,9 @@ mod tests {
         };
         let rows = [Row {
             endpoint: "http://a:1".into(),
+            client: Client::new(["a:1"]).expect("an endpoint"),
             status,
+            hidden_silent: Vec::new(),
             ready: Ok("ok".into()),
             log_format: None,
             leader_reason: None,

@@ -11,7 +11,7 @@ use bellwether_client::{Client, Error};
 
 use super::endpoints::{self, Call, Endpoints};
 use super::output::{Format, FormatArgs};
-use super::{Failure, output, status};
+use super::{Failure, every_member, output};
 
 /// Both tables then fit on one screen.
 const ROWS: usize = 10;
@@ -90,17 +90,17 @@ impl Top {
 
 /// Asks every member once, even if several endpoints lead to it. Fails only if none of them answers.
 async fn collect(client: &Client) -> Result<Report, Failure> {
-    let statuses = status::of_all_members(client).await;
+    let statuses = every_member::ask(client).await;
     let mut members = BTreeMap::new();
-    for (endpoint, status) in &statuses {
-        let Ok(status) = status else { continue };
-        members.insert(status.node_id.clone(), Some(endpoint));
+    for asked in &statuses {
+        let Ok(status) = &asked.status else { continue };
+        members.insert(status.node_id.clone(), Some(&asked.client));
         for member in &status.members {
             members.entry(member.node_id.clone()).or_insert(None);
         }
     }
 
-    let answers = join_all(members.values().map(|endpoint| ask(client, *endpoint))).await;
+    let answers = join_all(members.values().map(|node| ask(*node))).await;
     let (mut nodes, mut tops, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for (node, answer) in members.into_keys().zip(answers) {
         match answer {
@@ -114,7 +114,7 @@ async fn collect(client: &Client) -> Result<Report, Failure> {
     if tops.is_empty() {
         // A refusal says more than the silence of another member.
         let errors = failed.into_iter().map(|(_, error)| error);
-        let errors = errors.chain(statuses.into_iter().filter_map(|(_, status)| status.err()));
+        let errors = errors.chain(statuses.into_iter().filter_map(|asked| asked.status.err()));
         let error = errors.min_by_key(|error| matches!(error, Error::Unreachable { .. }));
         return Err(error.unwrap_or_else(silent).into());
     }
@@ -135,9 +135,8 @@ fn silent() -> Error {
     Error::Unreachable { why: "it does not answer".to_owned() }
 }
 
-async fn ask(client: &Client, endpoint: Option<&String>) -> Result<NodeTop, Error> {
-    let node = client.of([endpoint.ok_or_else(silent)?])?;
-    let body = node.request(Method::GET, "/v1/top", String::new()).await?;
+async fn ask(node: Option<&Client>) -> Result<NodeTop, Error> {
+    let body = node.ok_or_else(silent)?.request(Method::GET, "/v1/top", String::new()).await?;
     serde_json::from_slice(&body).map_err(|error| Error::Refused { message: error.to_string(), hint: None })
 }
 

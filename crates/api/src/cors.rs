@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderValue, Response, header};
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, POST, PUT, DELETE, OPTIONS");
 const REQUEST_HEADERS: HeaderValue = HeaderValue::from_static(
-    "Content-Type, Accept, Authorization, If-Match, If-None-Match, Last-Event-ID, Idempotency-Key, X-Bellwether-Cluster",
+    "Content-Type, Accept, Authorization, If-Match, If-None-Match, Last-Event-ID, Idempotency-Key, X-Bellwether-Cluster, X-Bellwether-Member",
 );
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "ETag, Location, Retry-After, X-Bellwether-Revision, X-Bellwether-Term, X-Bellwether-Leader, X-Bellwether-May-Be-Older, Idempotent-Replay, X-Bellwether-Cluster",

@@ -113,10 +113,10 @@ pub enum Refusal {
 fn alarm_says(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::NoSpace => {
-            "the alarm NOSPACE is active: only reads and deletes are allowed; `etcdctl alarm disarm` clears it"
+            "the alarm NOSPACE is active: only reads and deletes are allowed; `bellwether alarm disarm` clears it"
         }
         AlarmKind::Corrupt => {
-            "the alarm CORRUPT is active: only reads are allowed; `etcdctl alarm disarm` clears it"
+            "the alarm CORRUPT is active: only reads are allowed; `bellwether alarm disarm` clears it"
         }
     }
 }

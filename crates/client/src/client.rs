@@ -131,6 +131,15 @@ impl Client {
         Self::to(parse_endpoints(endpoints, is_secure)?, self.inner.transport.clone())
     }
 
+    /// Creates a client whose requests the node at `endpoint` passes on to the member with this name, for a member
+    /// that this machine cannot reach. A node of an older version answers them itself.
+    pub fn through(&self, endpoint: &str, member: &str) -> Result<Self, Error> {
+        let mut transport = self.inner.transport.clone();
+        transport.member =
+            Some(HeaderValue::from_str(member).map_err(|error| Error::invalid(error.to_string()))?);
+        Self::to(self.of([endpoint])?.endpoints().to_vec(), transport)
+    }
+
     /// The endpoints, normalised to `http://host:port` or `https://host:port`.
     pub fn endpoints(&self) -> &[String] {
         &self.inner.endpoints

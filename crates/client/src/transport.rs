@@ -72,6 +72,8 @@ pub(crate) struct Transport {
     http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
     /// Sent with each request if the client has credentials.
     authorization: Option<HeaderValue>,
+    /// The member to which the nodes pass on each request.
+    pub member: Option<HeaderValue>,
 }
 
 impl Transport {
@@ -95,7 +97,7 @@ impl Transport {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE)
             .build(connector);
-        Self { http, authorization }
+        Self { http, authorization, member: None }
     }
 
     /// Sends `ask` to `node` (`http://host:port`) and reads the whole reply within `limit`.
@@ -117,6 +119,9 @@ impl Transport {
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {
         if let Some(authorization) = &self.authorization {
             request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
+        }
+        if let Some(member) = &self.member {
+            request.headers_mut().insert("x-bellwether-member", member.clone());
         }
         request
     }

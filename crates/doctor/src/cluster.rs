@@ -3,7 +3,7 @@
 //! Members may disagree, for example in a partition. The leader of the newest term then decides who is a member
 //! and who answers. Without a leader, the node with the newest term has the list of members.
 
-use crate::facts::{Facts, Latency, Member, Survey};
+use crate::facts::{Attempt, Facts, Latency, Member, Refusal, Survey};
 use crate::rules::{disk, lag, process};
 use crate::words;
 
@@ -46,20 +46,49 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().copied().find(|facts| facts.is(member))
     }
 
-    /// Whether a node with the member's name runs, but belongs to no cluster: it has started on an empty directory.
-    pub fn is_emptied(&self, member: &Member) -> bool {
-        let is_in_its_place = |facts: &&Facts| facts.node_id == member.node_id && facts.cluster_id.is_none();
-        self.facts_of(member).is_none() && self.nodes.iter().any(is_in_its_place)
+    /// The member as each of the other nodes sees it.
+    pub fn views_of(&self, member: &Member) -> impl Iterator<Item = &'a Member> {
+        let others = self.nodes.iter().copied().filter(|facts| facts.node_id != member.node_id);
+        others.filter_map(|facts| facts.view_of(member))
     }
 
-    /// Whether the member answers neither the client nor any other member.
-    pub fn is_down(&self, member: &Member) -> bool {
-        let is_heard = match self.leader {
-            Some(_) => !member.silent,
-            None => self.nodes.iter().filter_map(|facts| facts.view_of(member)).any(|seen| !seen.silent),
+    /// One member as another one sees it.
+    pub fn link(&self, from: &Member, to: &Member) -> Option<&'a Member> {
+        self.facts_of(from)?.view_of(to)
+    }
+
+    /// Whether a node with the member's name runs without the member's data: it has started on an empty directory,
+    /// and may already have joined again as a learner.
+    pub fn is_emptied(&self, member: &Member) -> bool {
+        if self.facts_of(member).is_some() {
+            return false;
+        }
+        let is_in_its_place = |facts: &&Facts| {
+            // A former self is still a member, while its successor is one, too.
+            let is_former_self = self.members.iter().any(|other| facts.is(other) && other.voter);
+            facts.node_id == member.node_id && !is_former_self
         };
-        let runs = self.facts_of(member).is_some() || self.is_emptied(member);
-        !is_heard && !runs && !self.survey.outdated.contains(&member.node_id)
+        let has_successor = self.members.iter().any(|other| {
+            other.node_id == member.node_id && member.voter && !other.voter && self.is_heard(other)
+        });
+        let says_so = self.views_of(member).any(|seen| seen.silent && seen.refusal == Some(Refusal::NoData));
+        self.nodes.iter().any(is_in_its_place) || has_successor || says_so
+    }
+
+    fn is_heard(&self, member: &Member) -> bool {
+        match self.leader {
+            Some(_) => !member.silent,
+            None => self.views_of(member).any(|seen| !seen.silent),
+        }
+    }
+
+    /// Whether the member answers neither the client nor any other member, not even with a refusal.
+    pub fn is_down(&self, member: &Member) -> bool {
+        let refuses =
+            |seen: &Member| matches!(seen.refusal, Some(Refusal::OtherSecret | Refusal::Certificate));
+        let runs =
+            self.facts_of(member).is_some() || self.is_emptied(member) || self.views_of(member).any(refuses);
+        !self.is_heard(member) && !runs && !self.survey.outdated.contains(&member.node_id)
     }
 
     /// Whether the member has a fault of its own that keeps it from answering the others.
@@ -78,8 +107,12 @@ impl<'a> Cluster<'a> {
 
     /// Whether the member could help to commit a write now.
     pub fn works(&self, member: &Member) -> bool {
-        let is_left_behind = self.leader.is_some() && (member.silent || lag::is_behind(member));
-        !self.is_stuck(member) && !is_left_behind
+        let is_left_behind = match self.leader {
+            Some(_) => member.silent || lag::is_behind(member),
+            None => self.views_of(member).next().is_some() && !self.is_heard(member),
+        };
+        let has_stopped = self.facts_of(member).is_some_and(|facts| facts.has_stopped_applying);
+        !self.is_stuck(member) && !is_left_behind && !has_stopped
     }
 
     pub fn working_voters(&self) -> usize {
@@ -112,6 +145,17 @@ impl<'a> Cluster<'a> {
         let writes = self.slowest(|facts| facts.writes).map(|ms| format!("Writes take {}.", words::time(ms)));
         let timeouts = self.timeouts().map(|count| format!("{count} requests timed out in ten seconds."));
         Some(words::sentences([writes, timeouts])).filter(|text| !text.is_empty())
+    }
+
+    /// The leader's test commit, if it has made one.
+    pub fn probed_commit(&self) -> Option<&'a Attempt> {
+        self.leader?.probe.as_ref()?.commit.as_ref()
+    }
+
+    /// The longest round trip between two members.
+    pub fn farthest_ms(&self) -> f64 {
+        let links = self.nodes.iter().flat_map(|facts| &facts.members);
+        links.filter_map(|member| member.round_trip_ms).fold(0.0, f64::max)
     }
 
     pub fn backup_age_seconds(&self) -> Option<u64> {

@@ -15,9 +15,11 @@ pub struct Survey {
     /// The names of nodes that run a version without `/v1/facts`.
     pub outdated: Vec<String>,
     pub unanswered: Vec<Unanswered>,
+    /// Every node was asked for a [`Probe`].
+    pub probed: bool,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Unanswered {
     pub url: String,
@@ -42,8 +44,15 @@ pub struct Facts {
     pub in_alarm: bool,
     /// This node has replaced a damaged table, and its directory still has that file.
     pub has_repaired_table: bool,
-    /// The terms that have begun in the last ten minutes.
+    /// The alarms that were raised through etcd's API: `NOSPACE` or `CORRUPT`.
+    pub alarms: Vec<String>,
+    /// The elections of the last ten minutes that followed no leader transfer, and their terms. A restart keeps them.
     pub elections: u64,
+    pub election_terms: Vec<u64>,
+    /// The age in seconds of each start in the last ten minutes that followed no clean shutdown.
+    pub crashes: Vec<u64>,
+    /// The result of the last `probe=true`, for a few seconds.
+    pub probe: Option<Probe>,
     /// All members, including this node.
     pub members: Vec<Member>,
     /// Successful requests for keys that this node has answered.
@@ -51,6 +60,11 @@ pub struct Facts {
     pub reads: Option<Latency>,
     /// Requests that have timed out in the last ten seconds.
     pub timeouts: u64,
+    /// Requests that the cluster could not serve, and the error of the last one.
+    pub failures: Option<Episodes>,
+    pub last_failure: Option<String>,
+    /// Successful requests that took at least a second.
+    pub slow_requests: Option<Episodes>,
     /// The load of the last ten seconds, and the client with the most requests. Only the role root gets them.
     pub requests_per_second: f64,
     pub busiest_client: Option<Client>,
@@ -58,17 +72,35 @@ pub struct Facts {
     pub fsync: Option<Latency>,
     /// The time for which the disk has finished no write of the log, although it has one to do.
     pub fsync_stalled_ms: u64,
+    /// Writes of the log that took at least half a second.
+    pub fsync_stalls: Option<Episodes>,
+    /// The age of the oldest unfinished fsync of any other file, usually the table.
+    pub table_stalled_ms: u64,
     /// The time that a task waits for the consensus thread, and for a thread that serves clients.
     pub core_delay_ms: f64,
     pub serving_delay_ms: f64,
     /// The age of the oldest committed entry that is not applied yet, up to ten seconds.
     pub apply_lag_ms: u64,
+    /// On the leader: the age of the oldest entry that is not committed yet, up to ten seconds.
+    pub commit_lag_ms: u64,
+    /// This node no longer applies the entries that the cluster commits, so it is not ready.
+    pub has_stopped_applying: bool,
+    /// This node declines the leadership, because its large packets are lost.
+    pub loses_large_packets: bool,
+    /// Times at which the consensus thread did not run for at least half a second.
+    pub pauses: Option<Episodes>,
+    /// The CPU quota of the container or service, and the share of the last ten seconds in which it ran out.
+    pub cpu_limit_cores: Option<f64>,
+    pub cpu_throttled_share: f64,
+    /// The share of TCP segments that this machine or container retransmitted in the last ten seconds.
+    pub retransmitted_share: Option<f64>,
     pub keys: u64,
     /// The size of the keys and their history, which the quota limits.
     pub store_bytes: u64,
     pub quota_bytes: Option<u64>,
     pub free_disk_bytes: Option<u64>,
     pub min_free_bytes: u64,
+    pub free_inodes: Option<u64>,
     /// Writes that grow the data may be refused.
     pub lacks_room: bool,
     pub resident_bytes: Option<u64>,
@@ -79,6 +111,39 @@ pub struct Facts {
     pub settings: BTreeMap<String, String>,
     /// The time since this node last sent a complete backup.
     pub backup_age_seconds: Option<u64>,
+    /// The reason why the audit log cannot be written now, and the records dropped since the start.
+    pub audit_error: Option<String>,
+    pub audit_records_lost: u64,
+}
+
+/// A test of what clients get. It changes no key and no revision.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Probe {
+    /// On the leader: the commit of an empty log entry.
+    pub commit: Option<Attempt>,
+    /// A linearizable read.
+    pub read: Option<Attempt>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Attempt {
+    pub ms: f64,
+    pub error: Option<String>,
+}
+
+/// Events of the last five minutes that a median would hide.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Episodes {
+    pub count: u64,
+    /// The events of the last 30 seconds, and the number of seconds over which they are spread.
+    pub recent: u64,
+    pub recent_seconds: u64,
+    pub worst_ms: f64,
+    /// The age of the last one.
+    pub ago_seconds: u64,
 }
 
 /// The typical duration of an operation in the last ten seconds.
@@ -110,6 +175,30 @@ pub struct Member {
     pub lag_entries: u64,
     pub lag_ms: u64,
     pub receives_snapshot: bool,
+    /// The reason why the last ping failed, and its kind if the member's process has answered.
+    pub failure: Option<String>,
+    pub refusal: Option<Refusal>,
+    /// Of the last 30 pings, those that took much longer than most others.
+    pub late_pings: u64,
+    /// In the last probe, a large ping was lost while small ones arrived.
+    pub loses_large_packets: bool,
+    /// How far the member's clock is ahead of that of the node that reports.
+    pub clock_ahead_ms: Option<i64>,
+    /// The starts of the member in the last 30 seconds.
+    pub restarts: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Refusal {
+    OtherSecret,
+    /// It hangs up instead of proving a secret, as a proxy in front of a stopped node does, too.
+    NoSecret,
+    Certificate,
+    /// It has started on an empty directory.
+    NoData,
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -127,6 +216,15 @@ pub struct Client {
     pub address: String,
     pub user: Option<String>,
     pub requests_per_second: f64,
+}
+
+impl Episodes {
+    /// Longer than the pause between two symptoms of a fault that comes and goes.
+    const ONGOING_SECONDS: u64 = 10;
+
+    pub(crate) fn is_ongoing(&self) -> bool {
+        self.ago_seconds <= Self::ONGOING_SECONDS
+    }
 }
 
 impl Facts {

@@ -1,15 +1,16 @@
-//! Explains why a cluster is slow or at risk.
+//! Judges the health of a cluster, and explains why it is slow or at risk.
 //!
-//! Each node reports its own [`Facts`] at `GET /v1/facts`, without asking any other node. A client collects them in
-//! a [`Survey`], and [`diagnose`] turns that into a [`Report`]. It is a pure function, which `bellwether doctor`
-//! calls directly, and the web page through `POST /v1/diagnosis`.
+//! Each node reports its own [`Facts`] at `GET /v1/facts`. A node or a client collects them in a [`Survey`], and
+//! [`diagnose`] turns that into a [`Report`]. It is a pure function, so `bellwether doctor`, `bellwether status`, the
+//! web console and the metrics all reach the same [`Verdict`] from the same facts.
 //!
-//! One fault has many symptoms, so a rule stays silent about a symptom whose cause another rule reports. For
-//! example, if the disk of node-2 hangs, the leader also gets no answers from node-2 and sees it fall behind, but
-//! the report has only the disk.
+//! The symptoms decide whether something is wrong: a failed probe, failed requests or slow ones are always a
+//! finding. The other rules look for the cause, and are listed first. One fault has many effects, so a rule stays
+//! silent about an effect whose cause another rule reports. For example, if the disk of node-2 hangs, the leader
+//! also gets no answers from node-2 and sees it fall behind, but the report has only the disk.
 //!
 //! - `cluster` joins the facts of all members into one view;
-//! - `rules` has one function for each cause, with its thresholds;
+//! - `rules` has one function for each symptom and each cause, with its thresholds;
 //! - `words` formats numbers and names.
 
 mod cluster;
@@ -23,16 +24,53 @@ mod words;
 use std::cmp::Reverse;
 
 use cluster::Cluster;
-pub use facts::{Certificate, Client, Facts, Latency, Member, Survey, Unanswered};
-pub use report::{Cause, Finding, Report, Severity};
+pub use facts::{
+    Attempt, Certificate, Client, Episodes, Facts, Latency, Member, Probe, Refusal, Survey, Unanswered,
+};
+pub use report::{Cause, Finding, Report, Severity, Verdict};
+
+/// A round trip from which the summary mentions the distance, because it explains the latency of writes.
+const DISTANT_MS: f64 = 20.0;
 
 /// `flags` are those that a suggested `bellwether` command needs to reach the cluster, such as `--endpoint` and its
 /// value.
 pub fn diagnose(survey: &Survey, flags: &[String]) -> Report {
     let cluster = Cluster::of(survey, flags);
     let mut findings = rules::apply(&cluster);
-    findings.sort_by_key(|finding| (Reverse(finding.severity), finding.cause));
-    Report { summary: summary(&cluster), failures_tolerated: cluster.failures_tolerated(), findings }
+
+    // A certificate that is about to expire causes nothing yet, but a rejected one may cause everything else.
+    let is_rejected = rules::has_rejected_certificate(&cluster);
+    findings.sort_by_key(|finding| {
+        let comes_first = is_rejected && finding.cause == Cause::Certificate;
+        (Reverse(finding.severity), !comes_first, finding.cause)
+    });
+
+    let worst = findings.first().filter(|finding| finding.severity > Severity::Note);
+    let verdict = match worst {
+        _ if refuses_writes(&cluster, &findings) => Verdict::Unavailable,
+        Some(_) => Verdict::Degraded,
+        None => Verdict::Healthy,
+    };
+    let headline = match (worst, verdict) {
+        (Some(finding), _) => finding.title.clone(),
+        (None, Verdict::Healthy) => "The cluster is healthy.".to_owned(),
+        (None, _) => "No member has reported.".to_owned(),
+    };
+    let (summary, failures_tolerated) = (summary(&cluster), cluster.failures_tolerated());
+    Report { verdict, headline, summary, failures_tolerated, findings }
+}
+
+/// The findings that one node can make without asking the others. It cannot know whether they have sent a backup.
+pub fn findings_of(facts: Facts) -> Vec<Finding> {
+    let mut findings = diagnose(&Survey { facts: vec![facts], ..Survey::default() }, &[]).findings;
+    findings.retain(|finding| !matches!(finding.cause, Cause::NotExamined | Cause::Backup));
+    findings
+}
+
+fn refuses_writes(cluster: &Cluster<'_>, findings: &[Finding]) -> bool {
+    !cluster.has_quorum()
+        || cluster.leader.is_some_and(|leader| leader.lacks_room)
+        || findings.iter().any(|finding| matches!(finding.cause, Cause::Alarm | Cause::WritesFail))
 }
 
 fn summary(cluster: &Cluster<'_>) -> String {
@@ -50,5 +88,9 @@ fn summary(cluster: &Cluster<'_>) -> String {
         Some(age) => format!("The last backup is {} old.", words::span(age)),
         None => "No backup is known.".to_owned(),
     };
-    words::sentences([Some(survival), cluster.symptoms(), reads, Some(backup)])
+    let committed = cluster.probed_commit().filter(|attempt| attempt.error.is_none());
+    let committed = committed.map(|attempt| format!("A test commit took {}.", words::time(attempt.ms)));
+    let distance = Some(cluster.farthest_ms()).filter(|ms| *ms >= DISTANT_MS);
+    let distance = distance.map(|ms| format!("Members are up to {} apart.", words::time(ms)));
+    words::sentences([Some(survival), committed, cluster.symptoms(), reads, distance, Some(backup)])
 }

@@ -6,12 +6,24 @@ use serde::Serialize;
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
+    pub verdict: Verdict,
+    /// The verdict in one sentence: the title of the first finding, unless that is only a note.
+    pub headline: String,
     /// The worst comes first.
     pub findings: Vec<Finding>,
     /// The number of voters that may still fail without a loss of the quorum. `null` if no member has told.
     pub failures_tolerated: Option<usize>,
     /// Fault tolerance, latency and the last backup, in words.
     pub summary: String,
+}
+
+/// A cluster is degraded if it has a warning or a serious finding, and unavailable if it also refuses writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    Healthy,
+    Degraded,
+    Unavailable,
 }
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -43,23 +55,33 @@ pub enum Severity {
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
     HungDisk,
+    Alarm,
+    WrongSecret,
+    LargePackets,
     NoQuorum,
     StateDiffers,
     MemberDown,
+    Refilling,
+    Restarts,
     DiskSpace,
     Memory,
     Certificate,
     HeavyClient,
     CpuStarved,
+    PacketLoss,
     CutLink,
     SlowDisk,
     SlowLink,
     Lag,
     Elections,
+    AuditLog,
+    Clock,
     Settings,
     Versions,
     Backup,
     NotReady,
+    WritesFail,
+    RequestsFail,
     SlowRequests,
     NotExamined,
     DamagedDisk,

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::event_source::EventSource;
 use crate::handlers::observe::scrape::Scrape;
+use crate::relay;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::{self, memory};
 use crate::request::{Request, Shared, conditions};
@@ -72,6 +73,31 @@ impl Dispatcher {
         reply::keep_fresh(&method, &mut response);
 
         self.measure(&method, surface, &response, began);
+        response
+    }
+
+    /// The member for which the request is meant, unless that is this node.
+    pub fn addressee(&self, headers: &http::HeaderMap) -> Option<String> {
+        relay::addressee(&self.session, headers)
+    }
+
+    /// Passes the request on to that member, if its sender has logged in.
+    pub async fn relay<B: RequestBody>(
+        &self,
+        remote: Option<&Arc<Remote>>,
+        member: &str,
+        request: http::Request<B>,
+    ) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let (may_write, is_v1) = (!head.method.is_safe(), head.uri.path().starts_with("/v1/"));
+        let relaying = async {
+            let route = (head.method.as_str(), head.uri.path());
+            let sender = Head { headers: &head.headers, remote };
+            let session = credentials::identify(&self.session, sender, Right::Read, route).await?;
+            relay::pass_on(&session, &self.shared, member, http::Request::from_parts(head, body)).await
+        };
+        let mut response = relaying.await.unwrap_or_else(|error| error.into_response(may_write, is_v1));
+        cors::allow(response.headers_mut());
         response
     }
 

@@ -22,6 +22,7 @@ mod fuzz;
 mod handlers;
 mod openapi;
 mod percent;
+mod relay;
 mod reply;
 mod request;
 pub mod routes;
@@ -35,9 +36,9 @@ use axum::body::Body;
 use http::{Request, Response};
 use prometheus_client::registry::Registry;
 
-use bellwether_api::RequestBody;
 use bellwether_api::admission::{Admission, LongCalls};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::{FromSocket, RequestBody};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
 use bellwether_node::Session;
@@ -109,6 +110,21 @@ impl Api {
     pub fn is_call<B>(request: &Request<B>) -> bool {
         media::has_type(request.headers(), GRPC)
             && matches!(routes::find_http(request.method(), request.uri().path()), Found::Nothing)
+    }
+
+    /// The member that the request names in `X-Bellwether-Member`, unless that is this node.
+    pub fn addressee<B>(&self, request: &Request<B>) -> Option<String> {
+        self.dispatcher.addressee(request.headers())
+    }
+
+    /// Has the request answered by its [`Api::addressee`]. Trailers and WebSockets cannot be passed on.
+    pub async fn relay<B: RequestBody>(self, member: String, request: Request<B>) -> Response<Body> {
+        if media::has_type(request.headers(), GRPC) || request.extensions().get::<FromSocket>().is_some() {
+            let refusal =
+                ApiError::invalid("X-Bellwether-Member is for plain HTTP, not for gRPC or WebSockets");
+            return refusal.into_response(true, false);
+        }
+        self.dispatcher.relay(self.remote.as_ref(), &member, request).await
     }
 
     pub async fn dispatch<B: RequestBody>(self, request: Request<B>) -> Response<Body> {

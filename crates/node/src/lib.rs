@@ -9,8 +9,8 @@
 //! - `writes`, `reads`: the paths of a write and of a read through the cluster;
 //! - `watch`, `leases`: work that goes on after its request was answered;
 //! - `membership`, `data_dir`: founding a cluster, joining one, changing its members, and the files that record this;
-//! - `peers`: the service that other members call;
-//! - `health`: the reasons for which this node refuses requests;
+//! - `peers`: the service that other members call, and `relay`: requests of clients for another member;
+//! - `health`: the reasons for which this node refuses requests, and `vitals`: the measurements for a diagnosis;
 //! - `leader_transfer`: the change to another leader, before a stop or on request;
 //! - `maintenance`: disk space, compaction, and the search for damage;
 //! - `requests`: the busiest clients, the slow-request log and the audit log;
@@ -36,11 +36,13 @@ mod membership;
 mod peers;
 mod planted;
 mod reads;
+mod relay;
 mod requests;
 mod retry;
 pub mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod vitals;
 mod writes;
 
 // For benches and tests outside this crate alone: everybody else goes through a session.
@@ -65,11 +67,12 @@ use self::health::Health;
 use self::maintenance::directory_check::DirectoryCheck;
 use self::maintenance::last_backup::LastBackup;
 use self::maintenance::leaderless::Leaderless;
-use self::maintenance::recent::Recent;
 use self::membership::bootstrap::run::Bootstrap;
 use self::membership::hello::LocalNode;
 use self::peers::{PeerService, Running};
 use self::reads::Reads;
+use self::relay::Relay;
+use self::vitals::Vitals;
 use bellwether_base::env::failing_disk::DiskFaults;
 use bellwether_base::env::jumping_clock::JumpingClock;
 use bellwether_raft::network::faults::Faults;
@@ -84,6 +87,7 @@ pub use self::membership::restore::found_with;
 pub use self::membership::survivors::Survivor;
 pub use self::membership::takeover;
 pub use self::peers::still_opening;
+pub use self::relay::{RelayError, RelayHandler, RelayedBody};
 pub use self::requests::SLOW_LOG_TARGET;
 pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
@@ -111,7 +115,8 @@ struct Shared {
     /// Wakes those who wait for a lock or an election. They are no watches of clients, and do not count as such.
     contenders: watch::Hub,
     leaderless: Arc<Leaderless>,
-    recent: Arc<Recent>,
+    vitals: Arc<Vitals>,
+    relay: Relay,
     last_backup: LastBackup,
     logins: Arc<session::Logins>,
     backups: session::Backups,
@@ -146,7 +151,18 @@ impl Node {
 
     /// The gRPC service that other members call. Its type is hidden, so that it is compiled with this crate.
     pub fn peer_service(&self) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
-        let service = PeerService { local: self.shared.local.clone(), running: self.shared.running.clone() };
-        BoxCloneSyncService::new(service.server())
+        self.peer_service_with(None)
+    }
+
+    /// Like [`Node::peer_service`]. `relayed` answers the requests that other members pass on for their clients.
+    pub fn peer_service_with(
+        &self,
+        relayed: Option<RelayHandler>,
+    ) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
+        let Shared { local, running, world, .. } = &*self.shared;
+        let relayed = relayed.map(|handler| (handler, world.threads.clone()));
+        BoxCloneSyncService::new(
+            PeerService { local: local.clone(), running: running.clone(), relayed }.server(),
+        )
     }
 }

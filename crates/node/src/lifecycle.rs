@@ -1,5 +1,7 @@
 //! The life of a node: opened, run, drained, stopped.
 
+mod services;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +42,7 @@ use super::peers::{Running, watch_refusals};
 use super::reads::{ClusterReads, Reads};
 use super::requests::Requests;
 use super::session::{Backups, Logins};
+use super::vitals::{Vitals, applying};
 use super::watch::Ended;
 use super::writes::batch::Clocks;
 use super::writes::formats::Versions;
@@ -157,9 +160,10 @@ impl Node {
             faults,
             watching,
             contenders,
-            directory: Arc::new(DirectoryCheck::new(fenced, log.clone())),
+            directory: Arc::new(DirectoryCheck::new(fenced.clone(), log.clone())),
             leaderless: Arc::default(),
-            recent: Arc::default(),
+            vitals: Arc::new(Vitals::new(&world, fenced)),
+            relay: Default::default(),
             last_backup: LastBackup::load(disk.as_ref()),
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
@@ -347,219 +351,6 @@ impl Node {
         }
     }
 
-    /// Finds or founds the cluster, then starts the engine and the services that need a cluster.
-    async fn join_cluster(&self, tasks: &mut Tasks) -> Result<&Running, Exit> {
-        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
-        let is_first_run = {
-            let identity = local.identity.lock();
-            identity.begun().is_none() && identity.run.starts == 1
-        };
-
-        let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
-        let runs = Runs::load(world.disk.clone()).map_err(Exit::failed)?;
-        let started = self.start_consensus(cluster, me).await;
-        let (consensus, refusals) = started.map_err(Exit::failed)?;
-
-        let lease = LeaseClock::new(consensus.clone(), store.clone());
-        let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
-        let write_log = WriteLog::default();
-        let founding_format = local.identity.lock().founding_format();
-        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
-        let (queue, gatherer) = WriteQueue::new(config.memory.queue_bytes);
-        let writes = Arc::new(Writes {
-            queue,
-            consensus: consensus.clone(),
-            clocks: clocks.clone(),
-            name: config.name.clone(),
-            store: store.clone(),
-            tail_bytes: config.memory.tail_bytes as u64,
-            write_log: write_log.clone(),
-            versions: versions.clone(),
-            health: health.clone(),
-            metrics: metrics.clone(),
-        });
-
-        let (reads, confirmer) =
-            ClusterReads::new(consensus.clone(), lease.clone(), self.shared.had_clean_shutdown);
-        self.shared.reads.join(reads.clone());
-        let leader_transfer =
-            Arc::new(LeaderTransfer { consensus: consensus.clone(), writes: writes.clone() });
-        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
-        let comparer = self.compare_states(&registration, clocks, tasks);
-        tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
-        tasks.spawn(leader_transfer.clone().give_way(health.clone()));
-        let (moves, planned_moves) = tokio::sync::mpsc::channel(1);
-        tasks.spawn(leader_transfer.clone().make_moves(planned_moves));
-        tasks.spawn(gatherer.run(writes.clone()));
-        tasks.spawn(confirmer);
-
-        let leases = Leases {
-            clock: lease.clone(),
-            store: store.clone(),
-            writes: writes.clone(),
-            health: health.clone(),
-            consensus: consensus.clone(),
-            requests: self.shared.requests.clone(),
-        };
-        tasks.spawn(leases.look_after());
-
-        // These are the tasks that send to members without being asked.
-        tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
-        tasks.spawn(registration.after_check(election::drive(consensus.clone(), metrics.clone(), moves)));
-
-        tasks.spawn(consensus.clone().watch_large_packets());
-        tasks.spawn(consensus.clone().purge_after_snapshots());
-        tasks.spawn(event_log::run(consensus.clone()));
-        tasks.spawn(write_log.tell(consensus.clone()));
-        // They work for clients.
-        for hub in [&self.shared.watching, &self.shared.contenders] {
-            let feeding = feed_watchers(hub.clone(), consensus.clone(), health.clone());
-            tasks.0.spawn_on(feeding, &world.threads.next_serving());
-        }
-        tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
-        tasks.spawn(reads.clone().recover());
-        tasks.spawn(self.shared.recent.clone().probe_core());
-        let sampling = self.shared.recent.clone().keep_sampling(consensus.clone(), metrics.clone());
-        tasks.0.spawn_on(sampling.boxed(), &world.threads.next_serving());
-
-        let members = Arc::new(Members {
-            local: local.clone(),
-            consensus: consensus.clone(),
-            leader_transfer: leader_transfer.clone(),
-            health: health.clone(),
-            versions,
-            metrics: metrics.clone(),
-            requests: self.shared.requests.clone(),
-            changing: tokio::sync::Mutex::default(),
-        });
-        tasks.spawn(members.clone().look_after());
-        self.limit_space(consensus.clone(), writes.clone(), lease, tasks);
-        tasks.spawn(watch_refusals(registration.clone(), refusals));
-        if let Some(tls) = world.security.tls.clone() {
-            let pool = consensus.pool().clone();
-            tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
-        }
-
-        let running = Running { consensus, writes, reads, leader_transfer, members, registration, comparer };
-        // A node joins a cluster only once.
-        Ok(self.shared.running.get_or_init(|| Arc::new(running)))
-    }
-
-    async fn start_consensus(
-        &self,
-        cluster: ClusterId,
-        me: MemberId,
-    ) -> io::Result<(Consensus, UnboundedReceiver<PeerRefusal>)> {
-        let Shared { config, world, metrics, local, log, store, faults, .. } = &*self.shared;
-        let identity = local.identity.lock().clone();
-        let options = Options {
-            cluster,
-            me,
-            run: identity.run,
-            ancestors: identity.ancestors().to_vec(),
-            // A repaired table may be newer than the vote.
-            first_term: log
-                .vote()
-                .map_or(0, |vote| vote.term)
-                .max(store.applied().last.map_or(0, |last| last.term)),
-            url: config.own_url(),
-            client_urls: config.listeners.client_urls.clone(),
-            name: config.name.clone(),
-            timing: local.timing(),
-            fixed_urls: config.fixed_peers.clone(),
-            policy: config.election,
-            priority: config.leader_priority,
-            moves_by_distance: config.leader_placement,
-            early_election: config.early_election,
-            snapshot_every: config.snapshot_every_entries,
-            log_keep: config.log_keep_entries,
-            newest_format: config.newest_format,
-        };
-        let addresses = addresses::load(world.disk.as_ref())?;
-        let (log, store, faults) = (log.clone(), store.clone(), faults.clone());
-        Consensus::start(options, world, log, store, faults, addresses, metrics.clone()).await
-    }
-
-    /// Compares this node's state with the other members' states.
-    fn compare_states(
-        &self,
-        registration: &Registration,
-        clocks: Clocks,
-        tasks: &mut Tasks,
-    ) -> Arc<StateComparer> {
-        let consensus = registration.consensus.clone();
-        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
-        if let Some(alarm) = health.alarm() {
-            tracing::error!("ALARM, from before the start: {alarm}");
-            consensus.set_condition(Condition::StateDiffers, true);
-        }
-        let (local, health, metrics) = (local.clone(), health.clone(), metrics.clone());
-        let (workers, checks) = (world.workers.clone(), Checks::new(config.hash_check_interval));
-        let comparer = StateComparer {
-            local,
-            consensus,
-            store: store.clone(),
-            clocks,
-            health,
-            metrics,
-            workers,
-            checks,
-        };
-        let comparer = Arc::new(comparer);
-        if !config.hash_check_interval.is_zero() {
-            tasks.spawn(registration.after_check(comparer.clone().compare(store.follow_marks())));
-        }
-        tasks.spawn(comparer.clone().propose_marks());
-        tasks.spawn(comparer.clone().watch_committed());
-        comparer
-    }
-
-    /// Registers this start with the other members, and finds members that have moved.
-    fn register(
-        &self,
-        consensus: Consensus,
-        versions: Arc<Versions>,
-        runs: Runs,
-        is_first_run: bool,
-        tasks: &mut Tasks,
-    ) -> Arc<Registration> {
-        let Shared { local, log, store, health, .. } = &*self.shared;
-        let (local, log, store, health) = (local.clone(), log.clone(), store.clone(), health.clone());
-        let (unnamed, copy_let_in, progress) =
-            (Mutex::default(), Arc::default(), Progress::new(is_first_run, &log));
-        consensus.addresses().set_client_urls(runs.client_urls());
-        let locator = Arc::new(Locator { local: local.clone(), consensus: consensus.clone(), unnamed });
-        let looking = locator.clone().look_for_silent();
-        let start = Registration {
-            local,
-            consensus,
-            locator,
-            log,
-            store,
-            runs,
-            versions,
-            health,
-            progress,
-            copy_let_in,
-        };
-        let registration = Arc::new(start);
-        tasks.spawn(registration.clone().keep_registering());
-        tasks.spawn(looking);
-        registration
-    }
-
-    /// Limits the log and the history.
-    fn limit_space(&self, consensus: Consensus, writes: Arc<Writes>, lease: LeaseClock, tasks: &mut Tasks) {
-        let Shared { config, world, log, store, health, .. } = &*self.shared;
-        let (config, disk, health) = (config.clone(), world.disk.clone(), health.clone());
-        let (log, store) = (log.clone(), store.clone());
-        let space = Arc::new(DiskSpace { config, disk, log, store, consensus, health });
-        tasks.spawn(compaction::compact(space.clone(), writes, lease));
-        tasks.spawn(space.clone().limit_log());
-        tasks.spawn(space.clone().watch_space());
-        tasks.spawn(space.watch_stalls());
-    }
-
     /// Returns when the node must end.
     async fn watch(&self, consensus: &Consensus) -> Exit {
         tokio::select! { biased;
@@ -579,8 +370,4 @@ async fn failure_of(health: &Health, consensus: &Consensus) -> String {
             return why;
         }
     }
-}
-
-async fn feed_watchers(watching: watch::Hub, consensus: Consensus, health: Arc<Health>) {
-    watching.feed(consensus.watch_applied(), || !health.is_in_alarm()).await;
 }

@@ -19,7 +19,9 @@ use crate::membership::join;
 use crate::membership::register::Registration;
 use crate::membership::runs::LastRun;
 use crate::reads::{ClusterReads, ReadIndex};
+use crate::relay::{self, RelayHandler};
 use crate::writes::Writes;
+use bellwether_base::env::Threads;
 use bellwether_base::env::net::Remote;
 use bellwether_base::env::tls::Certificate;
 use bellwether_base::proto::peer as pb;
@@ -36,6 +38,9 @@ use bellwether_raft::view::MemberView;
 
 /// For the first message of a stream: who opens one has something to say.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The refusal of a node that has started on an empty directory.
+pub const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
 
 /// The reply to all messages of members until the node has read its data.
 pub fn still_opening() -> Status {
@@ -57,6 +62,7 @@ pub struct PeerService {
     pub local: Arc<LocalNode>,
     /// Empty until this node is a member of a cluster.
     pub running: Arc<OnceLock<Arc<Running>>>,
+    pub relayed: Option<(RelayHandler, Threads)>,
 }
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -157,8 +163,7 @@ impl PeerService {
     fn identify(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<(Admitted, LastRun), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
         let running = self.running.get();
-        let running = running
-            .ok_or_else(|| refusal(RefusalKind::NotReady, "this node is not a member of a cluster yet"))?;
+        let running = running.ok_or_else(|| refusal(RefusalKind::NotReady, NO_CLUSTER_YET))?;
         let (name, consensus) = (&self.local.config.name, &running.consensus);
         let (own_cluster, me) = (consensus.options().cluster, consensus.me());
         let (cluster, to) = (ClusterId(header.cluster), MemberId(header.to));
@@ -379,6 +384,20 @@ impl Peer for PeerService {
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let members = &admitted.running.members;
         admitted.send_reply(async { Ok(members.change_for(message.change).await) }).await
+    }
+
+    type RelayStream = Pin<Box<dyn Stream<Item = Result<pb::RelayPart, Status>> + Send>>;
+
+    async fn relay(&self, request: Request<pb::RelayRequest>) -> Reply<Self::RelayStream> {
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        // Admission may write to the disk, and a node whose disk hangs must still report that.
+        let (Admitted { running, from, .. }, _) = self.identify(&sender, message.header.as_ref())?;
+        if running.consensus.peer(from).is_none() {
+            return Err(Status::permission_denied("it does not know this node as a member"));
+        }
+        let relayed =
+            self.relayed.as_ref().ok_or_else(|| Status::unimplemented("this node serves no HTTP"))?;
+        Ok(Response::new(Box::pin(relay::answer(relayed, &running.writes.store, message)?)))
     }
 }
 

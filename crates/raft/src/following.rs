@@ -2,6 +2,7 @@
 
 use std::future::{Future, pending};
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -9,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 
-use bellwether_base::types::{LogId, MemberId};
+use bellwether_base::types::{LogId, LogIndex, MemberId, Term};
 
 use super::Consensus;
 use super::types::{RaftVote, to_raft_id};
@@ -21,6 +22,16 @@ impl Consensus {
     /// The last entry that this node has applied.
     pub fn watch_applied(&self) -> watch::Receiver<Option<LogId>> {
         self.inner.machine.watch_applied()
+    }
+
+    /// The last entry that a leader has called committed, even if this node has not received it.
+    pub fn announced_commit(&self) -> LogIndex {
+        self.inner.announced_commit.load(Ordering::Relaxed)
+    }
+
+    /// Whether the leader of this term or a later one has chosen its successor, so that the next election was no accident.
+    pub fn was_handed_over(&self, term: Term) -> bool {
+        self.inner.handed_over.load(Ordering::Relaxed) >= term
     }
 
     /// Returns when this node has applied the entry `at`. `leader` has confirmed that the entry is committed,

@@ -22,6 +22,8 @@ use super::network::pool::{Lane, Peer};
 const LOOK: Duration = Duration::from_millis(250);
 /// Larger than a jumbo frame, so that the ping fills a packet of any network.
 const LARGE_PING_BYTES: usize = 10_000;
+/// The time for a large ping of a diagnosis, in which TCP retransmits it twice.
+const LARGE_PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a node declines the leadership, for the log and `/readyz`.
 pub const LARGE_PACKETS_LOST: &str = "large packets of this node do not reach the other members, although small ones do, so it does not lead. Check the MTU of its network, and that firewalls pass ICMP";
@@ -84,6 +86,24 @@ async fn probe(peer: Arc<Peer>) -> Arrives {
 
 async fn ping(peer: &Peer, lane: Lane, padding_bytes: usize) -> bool {
     let Ok(connection) = peer.connection(lane).await else { return false };
-    let ping = Ping { padding: vec![0; padding_bytes].into(), candidacy: None };
-    connection.ping(ping, peer.timing()).await.is_ok()
+    connection.ping(padded(padding_bytes), peer.timing()).await.is_ok()
+}
+
+fn padded(bytes: usize) -> Ping {
+    Ping { padding: vec![0; bytes].into(), ..Ping::default() }
+}
+
+impl Peer {
+    /// Whether a large ping is lost although small ones before and after it arrive. The test has a connection of
+    /// its own, because it would block any other.
+    pub async fn loses_large_packets(&self) -> bool {
+        let Ok(connection) = self.open(self.url()).await else { return false };
+        if connection.ping(padded(0), self.timing()).await.is_err() {
+            return false;
+        }
+
+        let patience = self.timing().allow(LARGE_PING_TIMEOUT, 4);
+        let large = tokio::time::timeout(patience, connection.send_ping(padded(LARGE_PING_BYTES)));
+        large.await.is_err() && ping(self, Lane::Control, 0).await
+    }
 }

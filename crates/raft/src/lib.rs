@@ -54,7 +54,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use bellwether_base::env::{Workers, World};
+use bellwether_base::env::{Clock, Workers, World};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer::Unfit;
@@ -128,6 +128,12 @@ struct Inner {
     disk_progress: Mutex<DiskProgress>,
     /// The proof that a leader lacks committed entries, if there was such a leader.
     missing: watch::Sender<Option<MissingEntries>>,
+    /// Only for the time in pings.
+    clock: Arc<dyn Clock>,
+    /// The highest commit index in any leader's heartbeat.
+    announced_commit: AtomicU64,
+    /// The last term whose leader has chosen its successor, or 0.
+    handed_over: AtomicU64,
 }
 
 /// The founding membership, in the form in which the log and the state machine store it.
@@ -208,6 +214,9 @@ impl Consensus {
             vote_ms,
             disk_progress: Mutex::new(DiskProgress::new()),
             missing: watch::Sender::new(None),
+            clock: world.clock.clone(),
+            announced_commit: AtomicU64::new(0),
+            handed_over: AtomicU64::new(0),
         };
         Ok((Self { inner: Arc::new(inner) }, news.refusals))
     }

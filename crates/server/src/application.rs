@@ -4,8 +4,8 @@ use std::future::ready;
 use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
-use futures::FutureExt;
 use futures::future::Either;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{Request, Response};
 use tower::ServiceExt;
 
@@ -16,7 +16,7 @@ use bellwether_api::terms::Life;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::{Audience, Remote};
 use bellwether_http::routes::{is_on_peer_port, is_probe};
-use bellwether_node::{Node, still_opening};
+use bellwether_node::{Node, RelayHandler, still_opening};
 
 /// The route of messages between members. All other paths are for clients.
 const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
@@ -29,13 +29,23 @@ pub struct Services {
 
 impl Services {
     pub fn of(node: &Node) -> Self {
-        let peers =
-            node.peer_service().map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
+        let clients = Protocols::new(node);
+        let peers = node.peer_service_with(Some(answer_relayed(clients.router.clone())));
+        let peers = peers.map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
         let members = axum::Router::new()
             .route_service(PEER_ROUTE, peers)
             .layer(axum::middleware::map_request(refuse_unknown));
-        Self { clients: Protocols::new(node), members }
+        Self { clients, members }
     }
+}
+
+/// The router knows nothing about relays, so a request is passed on at most once.
+fn answer_relayed(router: axum::Router) -> RelayHandler {
+    Arc::new(move |request, remote| {
+        let chunks =
+            |body: ReplyBody| Body::new(body).into_data_stream().map_err(|error| error.to_string()).boxed();
+        router.handle(request.map(Body::from), &remote).map(move |response| response.map(chunks)).boxed()
+    })
 }
 
 async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Response<Body>> {
@@ -51,6 +61,8 @@ pub struct Everything(pub Arc<OnceLock<Services>>);
 /// The way that a client's request takes.
 enum Destination {
     Refused(Response<Body>),
+    /// A request that names another member.
+    Member(bellwether_http::Api, String),
     /// A request for a key over plain HTTP, which is too frequent for the router.
     Key(bellwether_http::Api),
     /// A call of etcd's KV service, which is as frequent.
@@ -69,6 +81,8 @@ impl Everything {
 
         if let Some(refusal) = clients.refuse_page(request) {
             Destination::Refused(refusal)
+        } else if let Some(member) = clients.keys.addressee(request) {
+            Destination::Member(clients.keys.on(remote), member)
         } else if bellwether_http::Api::is_for_a_key(request) {
             Destination::Key(clients.keys.on(remote))
         } else if bellwether_etcd::Direct::takes(request) {
@@ -89,6 +103,10 @@ impl Application for Everything {
         async move {
             match destination {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),
+                // On the heap, because otherwise every request would carry the state of a relay.
+                Destination::Member(api, member) => {
+                    Box::pin(api.relay(member, request)).await.map(ReplyBody::from)
+                }
                 Destination::Key(api) => api.dispatch(request).await.map(ReplyBody::from),
                 Destination::Kv(kv) => kv.dispatch(request).await,
                 Destination::Router(router, remote) => router.handle(request, &remote).await,

@@ -49,6 +49,7 @@ const PEER_CALLS: &[Call] = &[
         &[],
         member(Life::Bounded, "forwards a change of the membership to the leader"),
     ),
+    call("bellwether.peer.v1.Peer/Relay", &[], member(Life::Client, "passes on an HTTP request of a client")),
 ];
 
 /// All gRPC calls: etcd's, then those between members.

@@ -50,7 +50,7 @@ async fn look(client: &Client, before: &mut BTreeMap<String, Counters>) -> Vec<L
     let (rows, unreachable) = collect(client).await;
     let (mut styles, mut cells) = (vec![Style::new().bold()], Vec::new());
     for row in &rows {
-        let now = Counters::of(client, &row.endpoint).await;
+        let now = Counters::of(&row.client, &row.client.endpoints()[0]).await;
         let rates = now.zip(before.get(&row.endpoint)).and_then(|(now, before)| now.since(before));
         before.remove(&row.endpoint);
         before.extend(now.map(|now| (row.endpoint.clone(), now)));

@@ -56,6 +56,10 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
     /// The bytes that can still be written; `None` if unknown.
     fn free_bytes(&self) -> Option<u64>;
+    /// The files that can still be created; `None` if unknown or unlimited.
+    fn free_inodes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The file in a data directory that the process of a node locks.
@@ -288,6 +292,11 @@ impl Disk for RealDisk {
     fn free_bytes(&self) -> Option<u64> {
         let stat = rustix::fs::statvfs(&self.root).ok()?;
         Some(stat.f_bavail * stat.f_frsize)
+    }
+
+    fn free_inodes(&self) -> Option<u64> {
+        // File systems that create inodes on demand, such as btrfs, report a total of zero.
+        rustix::fs::statvfs(&self.root).ok().filter(|stat| stat.f_files > 0).map(|stat| stat.f_favail)
     }
 }
 

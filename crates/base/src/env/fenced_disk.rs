@@ -11,8 +11,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 
 use super::{Disk, File};
 
@@ -25,6 +27,8 @@ struct Fence {
     closed: OnceLock<String>,
     /// Each call holds this lock for reading.
     calls: RwLock<()>,
+    /// The start of each sync that has not returned, the oldest first.
+    syncs: Mutex<Vec<Instant>>,
 }
 
 impl Fence {
@@ -34,6 +38,18 @@ impl Fence {
             None => call(),
             Some(why) => Err(io::Error::new(CLOSED, why.clone())),
         }
+    }
+
+    /// Like [`Fence::pass`], for a call that [`FencedDisk::sync_stalled_for`] reports.
+    fn pass_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let began = Instant::now();
+        self.syncs.lock().push(began);
+        let synced = self.pass(sync);
+
+        let mut syncs = self.syncs.lock();
+        let place = syncs.iter().position(|other| *other == began).expect("only this call removes its start");
+        syncs.remove(place);
+        synced
     }
 }
 
@@ -58,6 +74,11 @@ impl FencedDisk {
     /// The reason why the disk is closed.
     pub fn closed(&self) -> Option<&str> {
         self.fence.closed.get().map(String::as_str)
+    }
+
+    /// The age of the oldest sync that has not returned. Synced writes do not count, because the log times them.
+    pub fn sync_stalled_for(&self) -> Duration {
+        self.fence.syncs.lock().first().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Blocks until the calls that began before [`FencedDisk::close`] have returned.
@@ -127,11 +148,15 @@ impl Disk for FencedDisk {
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
-        self.fence.pass(|| self.inner.sync_dir(dir))
+        self.fence.pass_sync(|| self.inner.sync_dir(dir))
     }
 
     fn free_bytes(&self) -> Option<u64> {
         self.inner.free_bytes()
+    }
+
+    fn free_inodes(&self) -> Option<u64> {
+        self.inner.free_inodes()
     }
 }
 
@@ -168,7 +193,7 @@ impl File for FencedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.fence.pass(|| self.inner.sync())
+        self.fence.pass_sync(|| self.inner.sync())
     }
 
     fn write_synced(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

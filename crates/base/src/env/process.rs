@@ -3,7 +3,7 @@
 use rustix::process::{Resource, getrlimit};
 
 use super::platform;
-pub use super::platform::memory_limit;
+pub use super::platform::{CpuLimit, Segments, cpu_limit, memory_limit, tcp_segments};
 
 /// The fields have the names that Prometheus uses.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -27,6 +27,13 @@ const BYTES: usize = 32;
 /// Gives the key a context: the same text as a secret for another purpose yields another key.
 const CONTEXT: &str = "bellwether 2026-12 members of a cluster know each other";
 
+/// The error if the other end proves another secret.
+pub const OTHER_SECRET: &str =
+    "the other node has a different cluster secret: CLUSTER_SECRET_FILE must be the same on every node";
+/// The error if the other end hangs up instead. A proxy in front of a stopped node does that, too.
+pub const NO_SECRET: &str =
+    "the other node does not know the cluster secret: CLUSTER_SECRET_FILE must be the same on every node";
+
 /// The secret that all members of a cluster know, and nobody else.
 #[derive(Clone)]
 pub struct Secret(Arc<[u8; BYTES]>);
@@ -79,15 +86,11 @@ impl Secret {
         heard.map_err(|error| match error.kind() {
             // TLS says that the other node does not accept the certificate of this one.
             io::ErrorKind::InvalidData => error,
-            _ => not_a_member(
-                "the other node does not know the cluster secret: CLUSTER_SECRET_FILE must be the same on every node",
-            ),
+            _ => not_a_member(NO_SECRET),
         })?;
         let [theirs, proof] = answer;
         if self.proof(Side::Accepts, &own, &theirs, binding) != blake3::Hash::from_bytes(proof) {
-            return Err(not_a_member(
-                "the other node has a different cluster secret: CLUSTER_SECRET_FILE must be the same on every node",
-            ));
+            return Err(not_a_member(OTHER_SECRET));
         }
         stream.write_all(self.proof(Side::Connects, &own, &theirs, binding).as_bytes()).await
     }

@@ -1,15 +1,12 @@
-//! Members that are missing or refuse requests, and leaders that do not last.
+//! Members that are missing or refuse requests.
 
 use bellwether_base::advice::RECOVER;
 
-use super::{grade, is_explained};
+use super::is_explained;
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Member};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
-
-/// Elections in ten minutes. A rolling restart of three nodes causes up to three.
-const ELECTIONS: [f64; 2] = [4.0, 10.0];
 
 pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     if cluster.members.is_empty() || cluster.has_quorum() {
@@ -21,11 +18,18 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     let emptied = cluster.members.iter().filter(|member| member.voter && cluster.is_emptied(member));
     let emptied: Vec<String> = emptied.map(|member| member.node_id.clone()).collect();
     let recover = format!("{RECOVER}.");
+    // A node whose connections all time out cannot tell whether the others are down, or it is cut off itself.
+    let is_refused = |member: &Member| member.failure.as_ref().is_some_and(|why| why.contains("refused"));
+    let may_be_isolated = cluster.nodes.len() == 1 && !cluster.members.iter().any(is_refused);
     let (state, advice) = match cluster.working_voters() < majority {
         // The others cannot let these nodes in again, even when all of them run.
         true if voters - emptied.len() < majority => {
             (format!("{} came back without data", words::list(&emptied)), recover.as_str())
         }
+        true if may_be_isolated => (
+            format!("{} gets no answer from {}", cluster.nodes[0].node_id, words::list(&nodes)),
+            "Only that node has reported, so it may be the one that is cut off. Ask another with --endpoint.",
+        ),
         true => (
             format!("{} cannot take part", words::list(&nodes)),
             "Bring these nodes back, and the cluster recovers by itself.",
@@ -54,20 +58,73 @@ fn why_unanswered(cluster: &Cluster<'_>, member: &Member) -> String {
     }
 }
 
-pub fn members_down(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |member: &Member| Finding {
         severity: if member.voter { Severity::Serious } else { Severity::Warning },
         cause: Cause::MemberDown,
         nodes: vec![member.node_id.clone()],
         title: format!("{} is down.", member.node_id),
         evidence: format!("It does not answer the other members. {}", why_unanswered(cluster, member)),
-        advice: format!("Start {}. If it is running, check its log and its network.", member.node_id),
+        advice: format!(
+            "Start {}. If it is running, check its log, its network, and whether it gets CPU time.",
+            member.node_id
+        ),
         command: cluster.command("status --watch"),
     };
-    cluster.members.iter().filter(|member| cluster.is_down(member)).map(finding).collect()
+    let is_between_starts = |member: &Member| {
+        cluster.views_of(member).any(|seen| seen.restarts > 0)
+            && is_explained(findings, &member.node_id, &[Cause::Restarts])
+    };
+    // A node that stops while it is being refilled is two members, of which the voter stands for both.
+    let has_former_self = |member: &Member| {
+        !member.voter && cluster.members.iter().any(|it| it.voter && it.node_id == member.node_id)
+    };
+    let down = cluster.members.iter().filter(|member| cluster.is_down(member));
+    down.filter(|member| !is_between_starts(member) && !has_former_self(member)).map(finding).collect()
 }
 
-pub fn alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
+/// Without a quorum, nobody refills a node, and [`no_quorum`] says what to do.
+pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |member: &Member| {
+        let node = &member.node_id;
+        let state = cluster.nodes.iter().find(|facts| facts.node_id == *node);
+        let state = state.and_then(|facts| Some(format!("It reports: {}.", facts.not_ready.as_ref()?)));
+        let lost = "It has started on an empty directory, and does not vote until it has all data.";
+        Finding {
+            severity: if member.voter { Severity::Serious } else { Severity::Warning },
+            cause: Cause::Refilling,
+            nodes: vec![node.clone()],
+            title: format!("{node} has lost its data, and is being refilled."),
+            evidence: words::sentences([Some(lost.to_owned()), state]),
+            advice: "Leave it running, and stop no other node until it is ready.".to_owned(),
+            command: cluster.command("status --watch"),
+        }
+    };
+    let emptied = cluster.members.iter().filter(|member| cluster.has_quorum() && cluster.is_emptied(member));
+    emptied.map(finding).collect()
+}
+
+/// The alarms of etcd's API, which last until an operator clears them.
+pub fn raised_alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
+    // A follower that lags may still have an alarm that was cleared.
+    let newest = cluster.leader.or(cluster.nodes.first().copied());
+    let finding = |alarm: &String| Finding {
+        severity: Severity::Serious,
+        cause: Cause::Alarm,
+        nodes: Vec::new(),
+        title: format!("The alarm {alarm} is active, so writes are refused."),
+        evidence: "A client has raised it through etcd's API, or it came with etcd's data.".to_owned(),
+        advice: match alarm.as_str() {
+            "NOSPACE" => "If no other finding reports a lack of space, clear it.",
+            _ => "Find out who raised it and why. If no other finding reports differing data, clear it.",
+        }
+        .to_owned(),
+        command: cluster.command("alarm disarm"),
+    };
+    newest.into_iter().flat_map(|facts| &facts.alarms).map(finding).collect()
+}
+
+pub fn state_differs(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| Finding {
         severity: Severity::Serious,
         cause: Cause::StateDiffers,
@@ -80,23 +137,8 @@ pub fn alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter(|facts| facts.in_alarm).map(finding).collect()
 }
 
-pub fn elections(cluster: &Cluster<'_>) -> Option<Finding> {
-    let elections = cluster.nodes.iter().map(|facts| facts.elections).max()?;
-    Some(Finding {
-        severity: grade(elections as f64, ELECTIONS)?,
-        cause: Cause::Elections,
-        nodes: Vec::new(),
-        title: "The leader keeps changing.".to_owned(),
-        evidence: format!("There were {elections} elections in the last ten minutes, and writes wait during each."),
-        advice: "Unless you restarted nodes or moved the leader, look for stalls of the CPU or the network. If you \
-                 cannot remove them, raise ELECTION_TIMEOUT_MS on every node."
-            .to_owned(),
-        command: cluster.command("status --watch"),
-    })
-}
-
 /// Nodes that are running, but about which the other rules know nothing.
-pub fn not_examined(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |node: &String, evidence: String, advice: &str| Finding {
         severity: Severity::Warning,
         cause: Cause::NotExamined,
@@ -116,7 +158,7 @@ pub fn not_examined(cluster: &Cluster<'_>) -> Vec<Finding> {
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
-            && !cluster.is_emptied(member)
+            && !findings.iter().any(|finding| finding.nodes.contains(&member.node_id))
             && !cluster.survey.outdated.contains(&member.node_id)
     };
     let out_of_reach = cluster.members.iter().filter(is_out_of_reach).map(|member| {
@@ -127,13 +169,31 @@ pub fn not_examined(cluster: &Cluster<'_>) -> Vec<Finding> {
             "Check that clients can reach its URL, or name another with --endpoint.",
         )
     });
-    outdated.chain(strangers).chain(out_of_reach).collect()
+    let unprobed =
+        cluster.nodes.iter().filter(|facts| cluster.survey.probed && facts.probe.is_none()).map(|facts| {
+            finding(
+                &facts.node_id,
+                "It runs an older version, which tests no commit or read.".to_owned(),
+                "Upgrade it.",
+            )
+        });
+    outdated.chain(strangers).chain(out_of_reach).chain(unprobed).collect()
 }
 
 /// Passes on a node's own explanation.
 pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let has_no_quorum = findings.iter().any(|finding| finding.cause == Cause::NoQuorum);
-    let causes = [Cause::HungDisk, Cause::StateDiffers, Cause::CutLink, Cause::CpuStarved, Cause::Lag];
+    let causes = [
+        Cause::HungDisk,
+        Cause::Alarm,
+        Cause::WrongSecret,
+        Cause::LargePackets,
+        Cause::StateDiffers,
+        Cause::Refilling,
+        Cause::CutLink,
+        Cause::CpuStarved,
+        Cause::Lag,
+    ];
     let finding = |facts: &&Facts| {
         let why = facts.not_ready.as_ref()?;
         let is_learner = cluster.members.iter().any(|member| facts.is(member) && !member.voter);

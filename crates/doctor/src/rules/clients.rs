@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use super::process;
 use crate::cluster::Cluster;
+use crate::facts::Latency;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
 /// The requests per second below which no client is worth a look, whatever its share.
 const HEAVY_PER_SECOND: f64 = 100.0;
 
-/// Many clusters serve a single application, so this is only a note unless one of its nodes is short of CPU time.
+/// Many clusters serve a single application, so this is no finding unless one of its nodes is short of CPU time.
+/// A client that only reads gets a note, because it may be polling.
 pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
     let mut clients = BTreeMap::new();
     for facts in &cluster.nodes {
@@ -26,10 +28,17 @@ pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
         return None;
     }
 
+    let only_reads = nodes.iter().all(|facts| {
+        let count = |latency: Option<Latency>| latency.map_or(0, |latency| latency.count);
+        count(facts.reads) / 100 > count(facts.writes)
+    });
+    let starvation = nodes.iter().filter_map(|facts| process::busy_threads(facts)).max();
+    let severity = starvation.or(only_reads.then_some(Severity::Note))?;
+
     let client = user.as_ref().map_or_else(|| address.clone(), |user| format!("{user} at {address}"));
     let share = format!("It sends {rate:.0} of {total:.0} requests per second.");
     Some(Finding {
-        severity: nodes.iter().filter_map(|facts| process::starvation(facts)).max().unwrap_or(Severity::Note),
+        severity,
         cause: Cause::HeavyClient,
         nodes: nodes.iter().map(|facts| facts.node_id.clone()).collect(),
         title: format!("The client {client} causes most of the load."),

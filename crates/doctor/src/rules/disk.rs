@@ -1,6 +1,7 @@
 //! Disks that hang, are slow, or fill up.
 
-use super::{avoid_or, grade};
+use super::transfer::avoid_or;
+use super::{describe_stalls, grade, grade_stalls, is_explained};
 use crate::cluster::{Cluster, measured};
 use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
@@ -8,6 +9,10 @@ use crate::words;
 
 /// A leader steps down after one second without a finished write, so twice that is no passing stall.
 const HUNG_MS: u64 = 2000;
+/// An fsync of the table may have hundreds of megabytes to write.
+const TABLE_HUNG_MS: u64 = 8000;
+/// A node needs a few new files at a time: a log segment, a snapshot, the next version of a small file.
+const FREE_INODES: [u64; 2] = [50, 8];
 /// An SSD needs about a millisecond, and a hard disk 10 to 30.
 const FSYNC_MS: [f64; 2] = [50.0, 250.0];
 /// The room above the reserve that a node should have at least. A large store needs half its size.
@@ -20,16 +25,48 @@ pub fn hangs(facts: &Facts) -> bool {
 }
 
 pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
-    let finding = |facts: &&Facts| Finding {
-        severity: Severity::Serious,
-        cause: Cause::HungDisk,
-        nodes: vec![facts.node_id.clone()],
-        title: format!("The disk of {} hangs.", facts.node_id),
-        evidence: format!("An fsync has been waiting for {}.", words::time(facts.fsync_stalled_ms as f64)),
-        advice: format!("On the machine of {}, look for I/O errors in the kernel's log.", facts.node_id),
-        command: "sudo dmesg | tail -n 30".to_owned(),
+    let finding = |facts: &&Facts| {
+        let evidence =
+            match (words::time(facts.fsync_stalled_ms as f64), words::time(facts.table_stalled_ms as f64)) {
+                (log, _) if hangs(facts) => format!("An fsync has been waiting for {log}."),
+                (_, table) if facts.table_stalled_ms >= TABLE_HUNG_MS => {
+                    format!(
+                        "An fsync of its table has been waiting for {table}, so new writes pile up in memory."
+                    )
+                }
+                _ => return None,
+            };
+        Some(Finding {
+            severity: Severity::Serious,
+            cause: Cause::HungDisk,
+            nodes: vec![facts.node_id.clone()],
+            title: format!("The disk of {} hangs.", facts.node_id),
+            evidence,
+            advice: format!("On the machine of {}, look for I/O errors in the kernel's log.", facts.node_id),
+            command: "sudo dmesg | tail -n 30".to_owned(),
+        })
     };
-    cluster.nodes.iter().filter(|facts| hangs(facts)).map(finding).collect()
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+/// A disk that is fast most of the time, so that its median shows nothing.
+pub fn stalling(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let (node, severity) = (&facts.node_id, grade_stalls(facts.fsync_stalls)?);
+        let verb = if severity == Severity::Note { "has stalled in the last minutes" } else { "stalls" };
+        (!is_explained(findings, node, &[Cause::HungDisk, Cause::SlowDisk])).then_some(Finding {
+            severity,
+            cause: Cause::SlowDisk,
+            nodes: vec![node.clone()],
+            title: format!("The disk of {node} {verb}."),
+            evidence: format!("An fsync stalled {}.", describe_stalls(facts.fsync_stalls?)),
+            advice: format!(
+                "On the machine of {node}, look for bursts of I/O by other programs, or an IOPS limit."
+            ),
+            command: "vmstat 1 10".to_owned(),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
 }
 
 pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
@@ -88,6 +125,49 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
             evidence,
             advice: format!("{advice}, or find large prefixes, delete keys and compact."),
             command: cluster.command("du"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+pub fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let (node, [few, none]) = (&facts.node_id, FREE_INODES);
+        let free = facts.free_inodes.filter(|free| *free < few)?;
+        Some(Finding {
+            severity: if free < none { Severity::Serious } else { Severity::Warning },
+            cause: Cause::DiskSpace,
+            nodes: vec![node.clone()],
+            title: format!("The disk of {node} is running out of inodes."),
+            evidence: format!(
+                "It has {free} left, and the node stops when it cannot create its next log segment."
+            ),
+            advice: format!(
+                "On the machine of {node}, delete unused files outside of DATA_DIR on that file system."
+            ),
+            command: "df -i".to_owned(),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let (node, error) = (&facts.node_id, facts.audit_error.as_ref()?);
+        let lost = match facts.audit_records_lost {
+            0 => "Records wait in memory, and are dropped when that is full.".to_owned(),
+            lost => format!("It has dropped {} since its start.", words::count(lost, "record")),
+        };
+        Some(Finding {
+            severity: Severity::Serious,
+            cause: Cause::AuditLog,
+            nodes: vec![node.clone()],
+            title: format!("{node} cannot write its audit log."),
+            evidence: format!("Writing to AUDIT_LOG_FILE fails: {error}. {lost}"),
+            advice: format!(
+                "On the machine of {node}, free space on that disk or repair the path. No restart is needed."
+            ),
+            command: "df -h".to_owned(),
         })
     };
     cluster.nodes.iter().filter_map(finding).collect()

@@ -16,11 +16,21 @@ pub fn is_behind(member: &Member) -> bool {
 }
 
 pub fn lagging(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
-    let causes = [Cause::MemberDown, Cause::HungDisk, Cause::CutLink];
+    let causes = [
+        Cause::MemberDown,
+        Cause::HungDisk,
+        Cause::CutLink,
+        Cause::WrongSecret,
+        Cause::LargePackets,
+        Cause::Refilling,
+    ];
     let finding = |member: &Member| {
         let node = &member.node_id;
         let apply_lag_ms = cluster.facts_of(member).map_or(0, |facts| facts.apply_lag_ms);
-        let evidence = if is_behind(member) {
+        let stopped = cluster.facts_of(member).filter(|facts| facts.has_stopped_applying);
+        let evidence = if let Some(why) = stopped.and_then(|facts| facts.not_ready.as_ref()) {
+            format!("It reports: {why}.")
+        } else if is_behind(member) {
             let age = words::span(member.lag_ms / 1000);
             format!("It lacks {} of the leader's log entries, for at least {age}.", member.lag_entries)
         } else if apply_lag_ms >= BEHIND_MS {
@@ -38,7 +48,8 @@ pub fn lagging(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
             }
         };
         let is_serious = member.voter && !member.receives_snapshot;
-        (!cluster.is_stuck(member) && !is_explained(findings, node, &causes)).then(|| Finding {
+        let is_silent = cluster.is_stuck(member) || member.silent && stopped.is_none();
+        (!is_silent && !is_explained(findings, node, &causes)).then(|| Finding {
             severity: if is_serious { Severity::Serious } else { Severity::Warning },
             cause: Cause::Lag,
             nodes: vec![node.clone()],

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
-use crate::facts::{Certificate, Facts};
+use crate::facts::{Certificate, Facts, Refusal, Unanswered};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
@@ -45,6 +45,44 @@ pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
+/// The words of rustls for a server's certificate whose time is over.
+fn is_expired(unanswered: &&Unanswered) -> bool {
+    unanswered.why.contains("certificate expired")
+}
+
+/// Whether a certificate already keeps a member or the client from connecting.
+pub fn has_rejected_certificate(cluster: &Cluster<'_>) -> bool {
+    let mut certificates = cluster.nodes.iter().flat_map(|facts| &facts.certificates);
+    let mut links = cluster.nodes.iter().flat_map(|facts| &facts.members);
+    certificates.any(|certificate| certificate.expires_in_seconds < 0)
+        || links.any(|member| member.refusal == Some(Refusal::Certificate))
+        || cluster.survey.unanswered.iter().any(|it| is_expired(&it))
+}
+
+/// Nodes that cannot report an expired certificate, because the client rejects it.
+pub fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+    let finding = |Unanswered { url, why }: &Unanswered| {
+        let node =
+            cluster.members.iter().find(|member| member.url == *url).map(|member| member.node_id.clone());
+        if node.as_ref().is_some_and(|node| super::is_explained(findings, node, &[Cause::Certificate])) {
+            return None;
+        }
+        let address = words::quoted(url.rsplit('/').next().unwrap_or_default());
+        Some(Finding {
+            severity: Severity::Serious,
+            cause: Cause::Certificate,
+            title: format!("A certificate of {} has expired.", node.as_ref().unwrap_or(url)),
+            nodes: node.into_iter().collect(),
+            evidence: format!("Connecting failed: {why}."),
+            advice: "Unless this machine's clock is wrong, replace the node's certificate and key. It reloads them \
+                     without a restart."
+                .to_owned(),
+            command: format!("openssl s_client -connect {address} </dev/null | openssl x509 -noout -subject -enddate"),
+        })
+    };
+    cluster.survey.unanswered.iter().filter(is_expired).filter_map(finding).collect()
+}
+
 /// If the nodes have different values, returns those that deviate from the most frequent one, and all values in
 /// words.
 fn differences<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> Option<(Vec<String>, String)> {
@@ -77,7 +115,8 @@ pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
             "Use one value everywhere. Restart one node at a time, and wait until all are ready in between.";
         Some(finding(nodes, format!("{name} differs between members."), format!("It is {values}."), advice))
     });
-    let unfit = cluster.nodes.iter().filter_map(|facts| {
+    // Lost packets are a warning, too, but have a rule of their own.
+    let unfit = cluster.nodes.iter().filter(|facts| !facts.loses_large_packets).filter_map(|facts| {
         let title = format!("The settings of {} do not fit its network.", facts.node_id);
         let evidence = format!("It reports: {}.", facts.warning.as_ref()?);
         let advice = "Make that change on one node at a time, and wait until all are ready in between.";

@@ -1,46 +1,61 @@
-//! One function for each cause. Each reads the [`Cluster`] and returns its findings.
+//! One function for each symptom and each cause. Each reads the [`Cluster`] and returns its findings.
 
 mod availability;
 mod clients;
+mod clock;
 pub mod disk;
 pub mod lag;
+mod loss;
 mod maintenance;
 mod network;
 pub mod process;
+mod restarts;
+mod symptoms;
+mod transfer;
 
 use crate::cluster::Cluster;
-use crate::facts::{Facts, Member};
+use crate::facts::Episodes;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
-/// Requests of this latency are reported even if no rule knows the reason.
-const SLOW_REQUEST_MS: f64 = 500.0;
+pub use maintenance::has_rejected_certificate;
 
 pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
+    findings.extend(restarts::crashes(cluster));
+    findings.extend(restarts::elections(cluster));
     findings.extend(availability::no_quorum(cluster));
-    findings.extend(availability::members_down(cluster));
-    findings.extend(availability::alarms(cluster));
-    findings.extend(availability::elections(cluster));
-    findings.extend(availability::not_examined(cluster));
+    findings.extend(availability::members_down(cluster, &findings));
+    findings.extend(availability::refilling(cluster));
+    findings.extend(availability::raised_alarms(cluster));
+    findings.extend(availability::state_differs(cluster));
     findings.extend(clients::heavy(cluster));
     findings.extend(disk::hung(cluster));
     findings.extend(disk::slow(cluster));
+    findings.extend(disk::stalling(cluster, &findings));
     findings.extend(disk::space(cluster));
+    findings.extend(disk::inodes(cluster));
+    findings.extend(disk::audit_log(cluster));
     findings.extend(disk::repaired(cluster));
     findings.extend(process::starved(cluster));
     findings.extend(process::memory(cluster));
-    findings.extend(network::cut(cluster));
-    findings.extend(network::slow(cluster));
+    findings.extend(loss::packets(cluster));
+    findings.extend(loss::large_packets(cluster));
     findings.extend(maintenance::certificates(cluster));
+    findings.extend(maintenance::expired_at_endpoints(cluster, &findings));
+    findings.extend(network::cut(cluster, &findings));
+    findings.extend(network::slow(cluster, &findings));
+    findings.extend(clock::wrong(cluster));
     findings.extend(maintenance::settings(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));
 
-    // These are symptoms, which are worth a finding only if their cause is unknown.
+    // These are effects on one node, which are worth a finding only if their cause is unknown.
     findings.extend(lag::lagging(cluster, &findings));
     findings.extend(availability::not_ready(cluster, &findings));
-    findings.extend(slow_requests(cluster, &findings));
+    findings.extend(availability::not_examined(cluster, &findings));
+
+    symptoms::add(cluster, &mut findings);
     findings
 }
 
@@ -50,50 +65,29 @@ fn grade(value: f64, [warning, serious]: [f64; 2]) -> Option<Severity> {
     levels.into_iter().find(|(from, _)| value >= *from).map(|(_, severity)| severity)
 }
 
-/// Whether a finding of one of these causes names the node.
+/// The severity of a node's stalls. A single one is chance, and those of some minutes ago only explain the past.
+fn grade_stalls(stalls: Option<Episodes>) -> Option<Severity> {
+    /// A stall of this length makes a leader step down.
+    const SERIOUS_MS: f64 = 1000.0;
+
+    let stalls = stalls.filter(|stalls| stalls.count >= 2)?;
+    Some(match stalls.recent {
+        0 | 1 => Severity::Note,
+        _ if stalls.is_ongoing() && stalls.worst_ms >= SERIOUS_MS => Severity::Serious,
+        _ => Severity::Warning,
+    })
+}
+
+/// `3 times in five minutes, for up to 1.5 s, most recently 2 seconds ago`.
+fn describe_stalls(stalls: Episodes) -> String {
+    let (worst, ago) = (words::time(stalls.worst_ms), words::span(stalls.ago_seconds));
+    format!("{} times in five minutes, for up to {worst}, most recently {ago} ago", stalls.count)
+}
+
+/// Whether a warning or a serious finding of one of these causes names the node, or the whole cluster.
 fn is_explained(findings: &[Finding], node: &String, causes: &[Cause]) -> bool {
-    findings.iter().any(|finding| causes.contains(&finding.cause) && finding.nodes.contains(node))
-}
-
-/// The advice and the command for slow nodes. If the leader is among them and a voter is not, a transfer helps.
-fn avoid_or(cluster: &Cluster<'_>, slow: &[String], advice: &str, command: &str) -> (String, String) {
-    // With `highest-id`, the leadership would return.
-    let may_move = |leader: &&Facts| leader.settings.get("ELECTION").is_none_or(|it| it != "highest-id");
-    let leader = cluster.leader.filter(|leader| slow.contains(&leader.node_id)).filter(may_move);
-    let has_time =
-        |member: &&Member| cluster.facts_of(member).is_some_and(|facts| process::starvation(facts).is_none());
-    let mut others = cluster.members.iter().filter(|member| !slow.contains(&member.node_id)).filter(has_time);
-    match leader.and(others.find(|member| member.voter && cluster.works(member))) {
-        Some(other) => (
-            format!("{advice} Until then, let {} lead.", other.node_id),
-            cluster.command(&format!("leader move {}", words::quoted(&other.node_id))),
-        ),
-        None => (advice.to_owned(), cluster.command(command)),
-    }
-}
-
-fn slow_requests(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
-    let explains = |finding: &Finding| match finding.cause {
-        Cause::SlowDisk | Cause::SlowLink | Cause::CpuStarved | Cause::HeavyClient => {
-            finding.severity > Severity::Note
-        }
-        cause => matches!(cause, Cause::HungDisk | Cause::NoQuorum),
-    };
-    if findings.iter().any(explains) {
-        return None;
-    }
-    let (writes, reads) = (cluster.slowest(|facts| facts.writes), cluster.slowest(|facts| facts.reads));
-    let is_slow = writes.into_iter().chain(reads).any(|ms| ms >= SLOW_REQUEST_MS);
-    let reads = reads.map(|ms| format!("Reads take {}.", words::time(ms)));
-    let unexplained = Some("No disk, link or CPU explains that.".to_owned());
-    (is_slow || cluster.timeouts().is_some()).then(|| Finding {
-        severity: Severity::Warning,
-        cause: Cause::SlowRequests,
-        nodes: Vec::new(),
-        title: "Requests are slow.".to_owned(),
-        evidence: words::sentences([cluster.symptoms(), reads, unexplained]),
-        advice: "Look for large requests, short timeouts, or more requests than the cluster can serve."
-            .to_owned(),
-        command: cluster.command("top"),
+    findings.iter().any(|finding| {
+        let names_it = finding.nodes.is_empty() || finding.nodes.contains(node);
+        causes.contains(&finding.cause) && finding.severity > Severity::Note && names_it
     })
 }

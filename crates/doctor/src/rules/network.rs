@@ -1,38 +1,48 @@
 //! Links between members that are cut or slow.
 
-use super::{grade, process};
+use super::{grade, is_explained, process};
 use crate::cluster::{Cluster, measured};
-use crate::facts::{Facts, Member};
+use crate::facts::{Facts, Member, Refusal};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
-/// A link of this latency gets a note, because it explains slow writes, although the distance may be intended.
-const DISTANT_MS: f64 = 100.0;
 /// The longest round trip between two data centres is about 300 ms, so more than that is congestion or loss.
 const LINK_MS: [f64; 2] = [350.0, 500.0];
 
-/// A command that measures the way to the member.
-fn ping(member: &Member) -> String {
+pub type Link<'a> = [&'a Member; 2];
+
+pub fn host_of(member: &Member) -> &str {
     let authority = member.peer_url.rsplit('/').next().unwrap_or_default();
-    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
-    format!("ping -c 5 {}", words::quoted(host.trim_matches(['[', ']'])))
+    authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// The pairs of running members of which one gets no answer from the other.
-fn cut_links<'a>(cluster: &Cluster<'a>) -> Vec<[&'a Member; 2]> {
-    let misses = |from: &Member, to: &Member| {
-        cluster.facts_of(from).and_then(|facts| facts.view_of(to)).is_some_and(|seen| seen.silent)
-    };
+/// A command that measures the way to the member.
+pub fn ping(member: &Member, flags: &str) -> String {
+    format!("ping {flags} {}", words::quoted(host_of(member)))
+}
+
+/// Each pair of members that could answer each other.
+pub fn all_links<'a>(cluster: &Cluster<'a>) -> Vec<Link<'a>> {
     let running: Vec<&Member> = cluster.members.iter().filter(|member| !cluster.is_stuck(member)).collect();
-    let pairs = running.iter().enumerate().flat_map(|(i, a)| running[..i].iter().map(move |b| [*b, *a]));
-    pairs.filter(|[a, b]| misses(a, b) || misses(b, a)).collect()
+    running.iter().enumerate().flat_map(|(i, a)| running[..i].iter().map(move |b| [*b, *a])).collect()
 }
 
 /// Blames the member with the most cut links, so that an isolated member gets one finding. Of the two ends of a
 /// single link, that is the follower, because it is the one that is left out.
-pub fn cut(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+    // These faults make a member miss some answers.
+    let causes = [Cause::SlowDisk, Cause::CpuStarved, Cause::Restarts, Cause::PacketLoss];
+    let is_known = |end: &&Member| {
+        let has_expired = |facts: &Facts| facts.certificates.iter().any(|it| it.expires_in_seconds < 0);
+        let is_intermittent = is_explained(findings, &end.node_id, &causes) && cluster.works(end);
+        is_intermittent || cluster.facts_of(end).is_some_and(has_expired)
+    };
+    let misses = |from, to| cluster.link(from, to).is_some_and(|seen| seen.silent);
+    let mut links = all_links(cluster);
+    links.retain(|link @ [a, b]| (misses(a, b) || misses(b, a)) && !link.iter().any(is_known));
+
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
-    let (mut links, mut findings) = (cut_links(cluster), Vec::new());
+    let mut cuts = Vec::new();
     while !links.is_empty() {
         let others_of = |member: &Member| -> Vec<&Member> {
             let is_it = |end: &&Member| end.member_id == member.member_id;
@@ -40,28 +50,59 @@ pub fn cut(cluster: &Cluster<'_>) -> Vec<Finding> {
             own.flatten().copied().filter(|end| !is_it(end)).collect()
         };
         let worst = cluster.members.iter().max_by_key(|member| (others_of(member).len(), !leads(member)));
-        let Some(member) = worst else { break };
-        let others = others_of(member);
-        let Some(other) = others.first() else { break };
+        // Posted facts may list one member twice, so that a link has no other end.
+        let Some((member, others)) =
+            worst.map(|it| (it, others_of(it))).filter(|(_, others)| !others.is_empty())
+        else {
+            break;
+        };
 
-        let node = &member.node_id;
-        let names = words::list(&others.iter().map(|other| other.node_id.clone()).collect::<Vec<_>>());
         let is_needed = cluster.leader.is_none() || leads(member) || others.iter().any(|other| leads(other));
-        findings.push(Finding {
-            severity: if member.voter && is_needed { Severity::Serious } else { Severity::Warning },
-            cause: Cause::CutLink,
-            nodes: vec![node.clone()],
-            title: format!("{node} is cut off from {names}."),
-            evidence: "These nodes are running, but messages between them get no answer.".to_owned(),
-            advice: format!(
-                "On the machine of {node}, check the route and the firewall to {}.",
-                other.peer_url
-            ),
-            command: ping(other),
-        });
+        let severity = if member.voter && is_needed { Severity::Serious } else { Severity::Warning };
+        cuts.push(explain_cut(cluster, member, &others, severity));
         links.retain(|link| link.iter().all(|end| end.member_id != member.member_id));
     }
-    findings
+    cuts
+}
+
+/// `others` are the members that `member` cannot talk to, at least one.
+fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], severity: Severity) -> Finding {
+    let (node, other) = (&member.node_id, others[0]);
+    let names = words::list(&others.iter().map(|other| other.node_id.clone()).collect::<Vec<_>>());
+    let views = others.iter().flat_map(|other| [cluster.link(other, member), cluster.link(member, other)]);
+    let views: Vec<&Member> = views.flatten().collect();
+    let refused = views.iter().find(|seen| seen.refusal.is_some_and(|it| it != Refusal::NoData));
+    let failure = refused.or(views.first()).and_then(|seen| seen.failure.as_ref());
+    let failure = failure.map(|why| format!("The last attempt ended with: {why}."));
+
+    let (cause, title, evidence, advice, command) = match refused.and_then(|seen| seen.refusal) {
+        Some(Refusal::OtherSecret | Refusal::NoSecret) => (
+            Cause::WrongSecret,
+            format!("{node} does not have the cluster secret of {names}."),
+            None,
+            format!("Copy the CLUSTER_SECRET_FILE of {} to {node}, and restart {node}.", other.node_id),
+            cluster.command("status --watch"),
+        ),
+        Some(Refusal::Certificate) => (
+            Cause::Certificate,
+            format!("{node} and the other members reject each other's certificates."),
+            None,
+            format!("Give {node} a valid certificate of the CA that {names} trust, and check its clock."),
+            cluster.command("status --watch"),
+        ),
+        _ => (
+            Cause::CutLink,
+            format!("{node} is cut off from {names}."),
+            Some("These nodes are running, but messages between them get no answer.".to_owned()),
+            format!(
+                "On the machine of {node}, check the route, the firewall and the MTU to {}.",
+                other.peer_url
+            ),
+            ping(other, "-c 5"),
+        ),
+    };
+    let evidence = words::sentences([evidence, failure]);
+    Finding { severity, cause, nodes: vec![node.clone()], title, evidence, advice, command }
 }
 
 /// The time that the link to a follower takes. Small pings may pass a link on which entries are stuck in a queue,
@@ -73,18 +114,22 @@ fn link_ms(cluster: &Cluster<'_>, leader: &Facts, member: &Member) -> f64 {
     // An entry may wait for the fsync that has begun, and then for its own.
     let disk = follower.map(|facts| 2.0 * facts.fsync.map_or(0.0, |fsync| fsync.ms));
     let replication = measured(member.replication).zip(disk).map_or(0.0, |(whole, disk)| whole - disk);
-    replication.max(member.round_trip_ms.unwrap_or(0.0)) - cpu
+    // On a long link, TCP needs a second round trip for entries that exceed its window.
+    let ping = member.round_trip_ms.unwrap_or(0.0);
+    (replication - ping).max(ping) - cpu
 }
 
-pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
+pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
     let leader = cluster.leader?;
+    if findings.iter().any(|finding| matches!(finding.cause, Cause::PacketLoss | Cause::LargePackets)) {
+        return None;
+    }
     let followers = cluster.members.iter().filter(|member| !leader.is(member));
     let links = followers.filter(|member| !member.silent && !cluster.is_stuck(member));
     let links = links.map(|member| (member, link_ms(cluster, leader, member)));
-    let mut slow: Vec<(&Member, f64)> = links.filter(|(_, ms)| *ms >= DISTANT_MS).collect();
-    let severity_of = |ms: f64| grade(ms, LINK_MS).unwrap_or(Severity::Note);
-    let severity = slow.iter().map(|(_, ms)| severity_of(*ms)).max()?;
-    slow.retain(|(_, ms)| severity_of(*ms) == severity);
+    let mut slow: Vec<(&Member, f64)> = links.collect();
+    let severity = slow.iter().filter_map(|(_, ms)| grade(*ms, LINK_MS)).max()?;
+    slow.retain(|(_, ms)| grade(*ms, LINK_MS) == Some(severity));
 
     let describe = |(member, _): &(&Member, f64)| {
         let (node, ping) = (&member.node_id, words::time(member.round_trip_ms.unwrap_or(0.0)));
@@ -106,6 +151,6 @@ pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
         advice: format!(
             "Unless the members are that far apart, check for congestion and loss from the machine of {from}."
         ),
-        command: ping(slow.first()?.0),
+        command: ping(slow.first()?.0, "-c 5"),
     })
 }

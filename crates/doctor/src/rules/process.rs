@@ -1,6 +1,7 @@
 //! Processes that are short of CPU time or of memory.
 
-use super::{avoid_or, grade};
+use super::transfer::avoid_or;
+use super::{describe_stalls, grade, grade_stalls};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
@@ -11,6 +12,8 @@ use crate::words;
 const DELAY_MS: [f64; 2] = [50.0, 200.0];
 /// With this wait for the consensus thread, other members give up on their messages.
 const STUCK_MS: f64 = 700.0;
+/// The share of the time in which the CPU quota ran out. Each time, all threads wait for the rest of the period.
+const THROTTLED_SHARE: [f64; 2] = [0.2, 0.5];
 /// The used part of the memory limit. The caches of a node are sized to stay well below it.
 const MEMORY_SHARE: [f64; 2] = [0.85, 0.95];
 
@@ -22,27 +25,57 @@ pub fn delay_ms(facts: &Facts) -> f64 {
     facts.core_delay_ms.max(facts.serving_delay_ms)
 }
 
+fn throttling(facts: &Facts) -> Option<Severity> {
+    grade(facts.cpu_throttled_share, THROTTLED_SHARE)
+}
+
+/// A shortage that neither a quota nor pauses of the whole process explain, so the load may.
+pub fn busy_threads(facts: &Facts) -> Option<Severity> {
+    let has_other_cause = throttling(facts).max(grade_stalls(facts.pauses)) > Some(Severity::Note);
+    grade(delay_ms(facts), DELAY_MS).filter(|_| !has_other_cause)
+}
+
 pub fn starvation(facts: &Facts) -> Option<Severity> {
-    grade(delay_ms(facts), DELAY_MS)
+    grade(delay_ms(facts), DELAY_MS).max(throttling(facts)).max(grade_stalls(facts.pauses))
+}
+
+pub fn is_starved_now(facts: &Facts) -> bool {
+    starvation(facts) > Some(Severity::Note)
 }
 
 pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let severity = starvation(facts)?;
-        let nodes = vec![facts.node_id.clone()];
-        let (core, serving) = (words::time(facts.core_delay_ms), words::time(facts.serving_delay_ms));
-        let waits = format!("Consensus waits {core} for its thread, and requests wait {serving} for theirs.");
-        let advice = "Raise its CPU limit, move other programs off its machine, or reduce the load.";
-        let (advice, command) = avoid_or(cluster, &nodes, advice, "status --watch");
-        Some(Finding {
-            severity,
-            cause: Cause::CpuStarved,
-            nodes,
-            title: format!("{} is short of CPU time.", facts.node_id),
-            evidence: words::sentences([cluster.symptoms(), Some(waits)]),
-            advice,
-            command,
-        })
+        let (node, nodes) = (&facts.node_id, vec![facts.node_id.clone()]);
+
+        let throttled = throttling(facts).and(facts.cpu_limit_cores).map(|cores| {
+            let share = facts.cpu_throttled_share * 100.0;
+            format!("Its CPU quota of {cores} cores ran out in {share:.0}% of the last ten seconds.")
+        });
+        let pauses = facts.pauses.filter(|_| grade_stalls(facts.pauses).is_some());
+        let pauses = pauses.map(|pauses| format!("It did not run {}.", describe_stalls(pauses)));
+        let waits = grade(delay_ms(facts), DELAY_MS).map(|_| {
+            let (core, serving) = (words::time(facts.core_delay_ms), words::time(facts.serving_delay_ms));
+            format!("Consensus waits {core} for its thread, and requests wait {serving} for theirs.")
+        });
+
+        let advice = match (&throttled, &pauses) {
+            (Some(_), _) => "Raise or remove the CPU limit of its container or service.",
+            (None, Some(_)) => {
+                "Look for swapping, pauses of its virtual machine, a CPU limit, or other programs."
+            }
+            (None, None) => "Raise its CPU limit, move other programs off its machine, or reduce the load.",
+        };
+        let (title, (advice, command)) = match severity {
+            Severity::Note => {
+                (format!("{node} was paused in the last minutes."), avoid_or(cluster, &[], advice, "status"))
+            }
+            _ => {
+                (format!("{node} is short of CPU time."), avoid_or(cluster, &nodes, advice, "status --watch"))
+            }
+        };
+        let evidence = words::sentences([cluster.symptoms(), throttled, pauses, waits]);
+        Some(Finding { severity, cause: Cause::CpuStarved, nodes, title, evidence, advice, command })
     };
     cluster.nodes.iter().filter_map(finding).collect()
 }

@@ -6,6 +6,7 @@ pub mod elections;
 pub mod keys;
 pub mod lab;
 pub mod leases;
+pub mod lock_list;
 pub mod locks;
 pub mod observe;
 pub mod page;

@@ -15,6 +15,7 @@ use crate::{percent, reply};
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
+use bellwether_node::RelayError;
 use bellwether_node::session::ops::{AlarmKind, Unauthorized, Unfit};
 
 pub type ApiResult = Result<Response<Body>, ApiError>;
@@ -97,6 +98,21 @@ impl ApiError {
 
     pub fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", "Not found")
+    }
+
+    pub fn not_relayed(member: &str, error: RelayError) -> Self {
+        let hint = format!("this node cannot pass the request on to {member:?}: {error}");
+        let unreachable = || Self::new(StatusCode::BAD_GATEWAY, "member-unreachable", "Member unreachable");
+        match error {
+            RelayError::Refused(error) => return error.into(),
+            RelayError::NoSuchMember => Self::not_found(),
+            RelayError::Outdated => {
+                Self::new(StatusCode::NOT_IMPLEMENTED, "member-outdated", "Member outdated")
+            }
+            RelayError::Unreachable(_) => unreachable(),
+            RelayError::Broken(_) => unreachable().with_outcome(UNKNOWN),
+        }
+        .with_hint(hint)
     }
 
     pub fn key_not_found(key: &str) -> Self {

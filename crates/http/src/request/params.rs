@@ -80,6 +80,7 @@ pub const CONSISTENCY: Param = param(
 );
 pub const CURSOR: Param = param("cursor", Takes::Text, "the place where the reply before has ended");
 pub const END: Param = param("end", Takes::Text, "the first key after the range");
+pub const ENDPOINT: Param = param("endpoint", Takes::Text, "the `--endpoint` of the suggested commands");
 pub const EXCERPTS: Param = param("excerpts", Takes::Flag, "only the beginning of each value, as text");
 pub const EXCLUDE: Param = param("exclude", Takes::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", Takes::Flag, "a follower sends the request to the leader");
@@ -89,9 +90,12 @@ pub const KEYS_ONLY: Param = param("keys_only", Takes::Flag, "leave out the valu
 pub const LEARNER: Param = param("learner", Takes::Flag, "the member does not vote");
 pub const LEASE: Param = param("lease", Takes::Lease, "the id of a lease that the client has");
 pub const LIMIT: Param = param("limit", Takes::Number(1, MAX_ROWS), "the number of rows at most");
+pub const MEMBERS: Param =
+    param("members", Takes::OneOf(&["self", "all"]), "the nodes whose events are sent");
 pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub const PREFIX: Param = param("prefix", Takes::Text, "all keys that begin with this text");
+pub const PROBE: Param = param("probe", Takes::Flag, "first test a commit and a linearizable read");
 pub const REDIRECT: Param = param("redirect", Takes::Flag, "a follower answers with the URL of the leader");
 pub const REPLACES: Param = param("replaces", Takes::Text, "the member whose place the new one takes");
 pub const REVISION: Param = param("revision", Takes::Number(1, u64::MAX), "a revision of the store");

@@ -22,8 +22,8 @@ use crate::handlers::keys::{
     changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
 };
 use crate::handlers::observe::scrape::Scrape;
-use crate::handlers::observe::{checks, doctor, events, health, status, top};
-use crate::handlers::{elections, lab, leases, locks, page};
+use crate::handlers::observe::{checks, doctor, events, health, series, status, top};
+use crate::handlers::{elections, lab, leases, lock_list, locks, page};
 use crate::openapi::{self, txn_body};
 use crate::reply::error::ApiResult;
 use crate::reply::rows::{ChangeRow, Row};
@@ -139,7 +139,7 @@ routes! { |request, body, scrape|
         text(&["text/html", "text/css", "text/javascript"]),
         page::file(request);
 
-    Events: GET "/v1/events" [],
+    Events: GET "/v1/events" [MEMBERS],
         long(Right::Read, "a stream of the state and the events of this node"),
         READ,
         text(&[EVENTS]),
@@ -151,11 +151,11 @@ routes! { |request, body, scrape|
         json::<status::StatusReply<'_>>(),
         status::get(request);
 
-    Facts: GET "/v1/facts" [],
+    Facts: GET "/v1/facts" [PROBE],
         terms(Right::Read, Life::Bounded, Limit::None, "the measurements of this node, for a diagnosis"),
         READ,
         json::<Facts>(),
-        doctor::facts(request);
+        Box::pin(doctor::facts(request)).await;
 
     Diagnosis: POST "/v1/diagnosis" [],
         read("the findings that follow from the facts of all members"),
@@ -488,4 +488,22 @@ routes! { |request, body, scrape|
         PLAIN.forwarding(Never),
         untyped().takes(any_object()),
         Box::pin(lab::machine::stall(request, body)).await;
+
+    Verdict: GET "/v1/diagnosis" [PROBE, ENDPOINT],
+        terms(Right::Read, Life::Bounded, Limit::LongCalls, "the health of the cluster, from the facts of all members"),
+        READ,
+        json::<doctor::GatheredReply>(),
+        Box::pin(doctor::gathered(request)).await;
+
+    Series: GET "/v1/series" [],
+        read("the load, latencies and sizes of this node in the last hour"),
+        READ,
+        json::<series::SeriesReply>(),
+        series::get(request);
+
+    Locks: GET "/v1/locks" [LIMIT, CONSISTENCY, TIMEOUT],
+        read("the locks, with their holders and waiters"),
+        READ,
+        json::<lock_list::LocksReply>(),
+        Box::pin(lock_list::get(request)).await;
 }

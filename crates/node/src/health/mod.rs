@@ -6,6 +6,7 @@
 //! - The node is draining: it stops soon.
 //! - The node has failed, and ends.
 //! - The node is in alarm: its data differs from the other members' data ([`Alarm`]).
+//! - The node has stopped applying entries. Only watches are refused.
 //! - The disk is nearly full, or the store has reached its quota. Only writes that grow the store are refused.
 //!
 //! The most frequent reason changes too often to be noted: another member is the leader, or no member is.
@@ -45,6 +46,7 @@ pub struct Health {
     draining: AtomicBool,
     failure: Mutex<Option<String>>,
     alarm: RwLock<Option<Alarm>>,
+    stopped_applying: AtomicBool,
     no_space: AtomicBool,
     /// The bytes by which the store may still grow, by the quota alone.
     quota_left_bytes: AtomicU64,
@@ -58,6 +60,7 @@ impl Health {
             draining: AtomicBool::new(false),
             failure: Mutex::new(None),
             alarm: RwLock::new(alarm),
+            stopped_applying: AtomicBool::new(false),
             no_space: AtomicBool::new(false),
             quota_left_bytes: AtomicU64::new(u64::MAX),
         }
@@ -112,6 +115,15 @@ impl Health {
             None => Ok(()),
             Some(alarm) => Err(Error::StateDiffers { why: alarm.to_string() }),
         }
+    }
+
+    /// Returns the previous value.
+    pub fn set_stopped_applying(&self, has_stopped: bool) -> bool {
+        self.stopped_applying.swap(has_stopped, Ordering::Relaxed)
+    }
+
+    pub fn has_stopped_applying(&self) -> bool {
+        self.stopped_applying.load(Ordering::Relaxed)
     }
 
     pub fn set_space(&self, no_space: bool, quota_left_bytes: u64) {

@@ -4,13 +4,12 @@
 //! - [`state_check`] compares the replicas' states and raises an alarm if they differ.
 //! - [`leaderless`] notices that there has been no leader for some time.
 //! - [`scrub`] looks for damage in the table, and [`directory_check`] for files that were taken away.
-//! - [`recent`] and [`last_backup`] keep the facts that need a memory of the past.
+//! - [`last_backup`] remembers when this node last sent a backup.
 
 pub mod compaction;
 pub mod directory_check;
 pub mod disk;
 pub mod last_backup;
 pub mod leaderless;
-pub mod recent;
 pub mod scrub;
 pub mod state_check;

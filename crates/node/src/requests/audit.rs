@@ -15,6 +15,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::time::Instant;
 
 use super::record::Record;
 use super::{Finished, Kind};
@@ -29,7 +30,7 @@ const TARGET: &str = "bellwether::audit";
 const MAX_WAITING_BYTES: usize = 16 << 20;
 /// Room for a typical record, so that its buffer does not grow.
 const RECORD_BYTES: usize = 256;
-/// A hung disk must not keep the node from stopping.
+/// A write that takes longer hangs. It must not keep the node from stopping.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A record about the log itself.
@@ -54,6 +55,9 @@ struct Waiting {
     lost: u64,
     /// The time of the last line in milliseconds since 1970, and the text that lines of this time share.
     stamp: (u64, String),
+    /// The error of the last attempt to write, and the start of the one that is under way.
+    error: Option<io::ErrorKind>,
+    writing_since: Option<Instant>,
 }
 
 impl Waiting {
@@ -105,7 +109,6 @@ struct Writer {
     waiting: Arc<Mutex<Waiting>>,
     /// The lines that were taken from `waiting`. They stay here while the file cannot be written.
     taken: Vec<u8>,
-    is_failing: bool,
 }
 
 impl Writer {
@@ -120,7 +123,9 @@ impl Writer {
             self.append()
         });
 
-        match (&written, self.is_failing) {
+        let error = written.as_ref().err().map(io::Error::kind);
+        let was_failing = std::mem::replace(&mut self.waiting.lock().error, error).is_some();
+        match (&written, was_failing) {
             (Err(error), false) => tracing::error!(
                 target: TARGET,
                 %error,
@@ -129,7 +134,6 @@ impl Writer {
             (Ok(()), true) => tracing::info!(target: TARGET, "Writing the audit log again"),
             _ => {}
         }
-        self.is_failing = written.is_err();
     }
 
     fn append(&mut self) -> io::Result<()> {
@@ -166,11 +170,13 @@ impl AuditLog {
             unreported: 0,
             lost: 0,
             stamp: (u64::MAX, String::new()),
+            error: None,
+            writing_since: None,
         };
         waiting.mark("start", None);
 
         let waiting = Arc::new(Mutex::new(waiting));
-        let mut writer = Writer { file, waiting: waiting.clone(), taken: Vec::new(), is_failing: false };
+        let mut writer = Writer { file, waiting: waiting.clone(), taken: Vec::new() };
         // Before the first request, so that even an early crash leaves a `start` without a `stop`.
         writer.write();
         let writer = world.workers.steps("audit", move || writer.write());
@@ -198,6 +204,17 @@ impl AuditLog {
         }
     }
 
+    /// The reason why records do not reach the file. It leaves out the path, which only `root` may know.
+    pub fn error(&self) -> Option<String> {
+        let waiting = self.waiting.lock();
+        let hangs = waiting.writing_since.is_some_and(|since| since.elapsed() >= CLOSE_TIMEOUT);
+        if hangs {
+            Some("a write does not return".to_owned())
+        } else {
+            waiting.error.map(|kind| kind.to_string())
+        }
+    }
+
     pub fn lost(&self) -> u64 {
         self.waiting.lock().lost
     }
@@ -208,10 +225,12 @@ impl AuditLog {
             let waiting = self.waiting.lock();
             waiting.lines.len() + waiting.taken_bytes + usize::from(waiting.unreported > 0)
         };
-        if waiting_bytes() > 0
-            && let Err(error) = self.writer.next().await
-        {
-            tracing::error!(target: TARGET, %error, "Cannot write the audit log: restart this node");
+        if waiting_bytes() > 0 {
+            self.waiting.lock().writing_since = Some(Instant::now());
+            if let Err(error) = self.writer.next().await {
+                tracing::error!(target: TARGET, %error, "Cannot write the audit log: restart this node");
+            }
+            self.waiting.lock().writing_since = None;
         }
         waiting_bytes()
     }

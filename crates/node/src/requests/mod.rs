@@ -36,7 +36,7 @@ use self::busiest::Summary;
 use self::slow::SlowLog;
 
 pub use self::busiest::{Busiest, BusyClient, BusyPrefix, Load};
-pub use self::slow::TARGET as SLOW_LOG_TARGET;
+pub use self::slow::{SlowRequest, TARGET as SLOW_LOG_TARGET};
 pub use self::text::Excerpt;
 
 /// How often the audit log is written. A killed process loses the records of this time, and a busy node writes some
@@ -138,7 +138,7 @@ impl Finished<'_> {
     }
 
     /// Why the request did not succeed. The text of an error never contains a value.
-    fn reason(&self) -> Option<String> {
+    pub fn reason(&self) -> Option<String> {
         match self.outcome {
             Outcome::Failed(error) => Some(text::escaped(error.to_string().as_bytes()).into_owned()),
             Outcome::Abandoned => Some("the client stopped waiting".to_owned()),
@@ -234,6 +234,15 @@ impl Requests {
 
     pub fn busiest(&self) -> Busiest {
         self.summary.read(Instant::now())
+    }
+
+    pub fn slowest(&self) -> Vec<SlowRequest> {
+        self.slow.latest()
+    }
+
+    /// The reason why the audit log cannot be written now.
+    pub fn audit_error(&self) -> Option<String> {
+        self.audit.as_ref()?.error()
     }
 
     /// The number of audit records that were dropped since the start.

@@ -3,9 +3,12 @@
 //! When a disk stalls, every request is slow. So only the first few of a period get a line, and one more line counts
 //! the others.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::text::escaped;
@@ -18,6 +21,21 @@ pub const TARGET: &str = "bellwether::slow";
 const LINES_PER_PERIOD: u64 = 5;
 const PERIOD: Duration = Duration::from_secs(10);
 
+/// The logged requests that the web console shows.
+const KEPT: usize = 20;
+
+#[derive(Clone, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SlowRequest {
+    ago_seconds: u64,
+    operation: &'static str,
+    ms: u64,
+    key: Option<String>,
+    client: Option<String>,
+    user: Option<String>,
+    outcome: &'static str,
+}
+
 /// The slow requests of the current period.
 #[derive(Default)]
 struct Period {
@@ -29,11 +47,13 @@ pub struct SlowLog {
     /// Zero turns the log off.
     threshold: Duration,
     period: Mutex<Period>,
+    /// With the time of their end, the newest first.
+    latest: Mutex<VecDeque<(Instant, SlowRequest)>>,
 }
 
 impl SlowLog {
     pub fn new(threshold: Duration) -> Self {
-        Self { threshold, period: Mutex::default() }
+        Self { threshold, period: Mutex::default(), latest: Mutex::default() }
     }
 
     pub fn note(&self, finished: &Finished<'_>) {
@@ -50,6 +70,27 @@ impl SlowLog {
         }
         drop(period);
         log(finished);
+
+        let request = SlowRequest {
+            ago_seconds: 0,
+            operation: finished.request.operation,
+            ms: ms(duration),
+            key: finished.request.key.map(|key| key.text()),
+            client: finished.address.map(|address| address.ip().to_string()),
+            user: finished.user.map(str::to_owned),
+            outcome: finished.verdict(),
+        };
+        let mut latest = self.latest.lock();
+        latest.truncate(KEPT - 1);
+        latest.push_front((finished.ended, request));
+    }
+
+    pub fn latest(&self) -> Vec<SlowRequest> {
+        let with_age = |(ended, request): &(Instant, SlowRequest)| SlowRequest {
+            ago_seconds: ended.elapsed().as_secs(),
+            ..request.clone()
+        };
+        self.latest.lock().iter().map(with_age).collect()
     }
 
     pub async fn keep_reporting(&self) {

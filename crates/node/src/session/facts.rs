@@ -1,22 +1,25 @@
 //! The facts from which `bellwether doctor`, the page and some metrics are made.
 //!
-//! Operators need them most when the cluster is broken, so nothing here waits for another member, for the core, or
-//! for a write to the disk.
+//! Operators need them most when the cluster is broken, so only a probe waits for another member, for the core, or
+//! for a write to the disk, and it does so for a few seconds at most.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{self, Path};
 use std::time::Duration;
 
-use bellwether_base::env::process;
+use bellwether_base::env::{process, secret};
 use bellwether_base::error::Result;
-use bellwether_base::types::Role;
-use bellwether_doctor::{Certificate, Client, Facts, Member};
+use bellwether_base::types::{MemberId, Role};
+use bellwether_doctor::{Certificate, Client, Facts, Member, Refusal};
+use bellwether_raft::election::Condition;
 use bellwether_raft::view::{MemberView, View};
 use bellwether_store::Access;
 
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
 use crate::membership::changes::MemberStatus;
+use crate::peers::NO_CLUSTER_YET;
+use crate::vitals::Point;
 
 /// A follower that has not answered its leader for this time, and for two election timeouts, is silent. On a busy
 /// machine, single heartbeats fail.
@@ -43,12 +46,43 @@ impl Session {
         Ok(facts)
     }
 
+    /// Tests whether the cluster can commit and confirm a read. The next facts have the result.
+    pub async fn probe(&self) -> Result<()> {
+        let node = self.authorize("facts", Access::Login)?;
+        node.vitals.prober.run(self.running(), &node.reads).await;
+        Ok(())
+    }
+
+    /// The figures of the last hour, the oldest first.
+    pub fn series(&self) -> Result<Vec<Point>> {
+        Ok(self.authorize("series", Access::Login)?.vitals.series.points())
+    }
+
+    /// The names of the members that do not answer this node. Unlike their addresses, they are no secret.
+    pub fn silent_members(&self) -> Vec<String> {
+        let Some(running) = self.running() else { return Vec::new() };
+        let (consensus, view) = (&running.consensus, running.consensus.view());
+        let others = view.members.iter().filter(|member| member.id != consensus.me());
+        let silent = others.filter(|member| is_silent(member, view.role, consensus.timing().lease()));
+        silent.map(|member| member.name.to_string()).collect()
+    }
+
     /// The facts that need no permission of their own, like [`Session::status`].
     pub fn measurements(&self) -> Facts {
         let (node, status, stats) = (self.node(), self.status(), self.stats());
-        let (config, recent) = (&node.config, &node.recent);
-        let view = self.running().map(|running| running.consensus.view());
-        let members = status.members.iter().filter_map(|member| self.member(&status, view.as_ref()?, member));
+        let (config, vitals, recent) = (&node.config, &node.vitals, &node.vitals.recent);
+        let consensus = self.running().map(|running| &running.consensus);
+        let view = consensus.map(|consensus| consensus.view());
+        let (probe, lost) = vitals.prober.last(status.applied).unzip();
+        let lost = lost.unwrap_or_default();
+        let members =
+            status.members.iter().filter_map(|member| self.member(&status, view.as_ref()?, member, &lost));
+        let (election_terms, failures) =
+            (vitals.incidents.election_terms(), vitals.outcomes.failures.summary());
+        let (cpu_limit_cores, throttled_share) = recent.throttling().unzip();
+        let alarms = node.store.applied().alarms;
+        let alarms: BTreeSet<&str> = alarms.all().iter().map(|alarm| alarm.kind.name()).collect();
+        let is_uncommitted = |term, last_log| term == status.term && last_log > status.committed;
         Facts {
             node_id: status.name.to_string(),
             member_id: status.member.map(|id| id.to_string()),
@@ -60,23 +94,43 @@ impl Session {
             not_ready: status.not_ready.clone(),
             warning: status.warning.clone(),
             in_alarm: status.in_alarm,
-            elections: recent.elections(),
+            alarms: alarms.into_iter().map(str::to_owned).collect(),
+            elections: election_terms.len() as u64,
+            election_terms,
+            crashes: vitals.incidents.crashes(),
+            probe,
             members: members.collect(),
             writes: recent.latency(|sample| Some(sample.writes)),
             reads: recent.latency(|sample| Some(sample.reads)),
             timeouts: recent.timeouts(),
+            failures,
+            last_failure: failures.and_then(|_| vitals.outcomes.last_failure.lock().clone()),
+            slow_requests: vitals.outcomes.slow.summary(),
             fsync: recent.latency(|sample| Some(sample.fsync)),
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
+            fsync_stalls: vitals.fsync_stalls.summary(),
+            table_stalled_ms: vitals.disk.sync_stalled_for().as_millis() as u64,
             core_delay_ms: recent.core_delay_ms(),
             serving_delay_ms: recent
                 .latency(|sample| Some(sample.serving_delay))
                 .map_or(0.0, |delay| delay.ms),
             apply_lag_ms: recent.age_ms(|sample| sample.committed > status.applied),
+            commit_lag_ms: match status.role {
+                Role::Leader => recent.age_ms(|sample| is_uncommitted(sample.term, sample.last_log)),
+                Role::Follower | Role::Candidate => 0,
+            },
+            has_stopped_applying: node.health.has_stopped_applying(),
+            loses_large_packets: consensus.is_some_and(|it| it.has_condition(Condition::LosesLargePackets)),
+            pauses: vitals.pauses.summary(),
+            cpu_limit_cores,
+            cpu_throttled_share: throttled_share.unwrap_or(0.0),
+            retransmitted_share: recent.retransmitted_share(),
             keys: stats.keys,
             store_bytes: stats.row_bytes,
             quota_bytes: Some(config.quota_backend_bytes).filter(|quota| *quota > 0),
             free_disk_bytes: self.free_disk_bytes(),
             min_free_bytes: config.min_free_bytes,
+            free_inodes: node.world.disk.free_inodes(),
             lacks_room: self.lacks_room(),
             resident_bytes: process::resident_bytes(),
             memory_limit_bytes: process::memory_limit(),
@@ -85,12 +139,22 @@ impl Session {
                 .last_backup
                 .time_ms()
                 .map(|then| node.world.clock.now_ms().saturating_sub(then) / 1000),
+            audit_error: node.requests.audit_error(),
+            audit_records_lost: node.requests.lost_records(),
             ..Facts::default()
         }
     }
 
-    fn member(&self, status: &Status, view: &View, member: &MemberStatus) -> Option<Member> {
-        let (seen, recent) = (view.member(member.id)?, &self.node().recent);
+    /// `lost` has the members that large packets do not reach.
+    fn member(
+        &self,
+        status: &Status,
+        view: &View,
+        member: &MemberStatus,
+        lost: &BTreeSet<MemberId>,
+    ) -> Option<Member> {
+        let (seen, vitals) = (view.member(member.id)?, &self.node().vitals);
+        let recent = &vitals.recent;
         let mut facts = Member {
             node_id: member.name.to_string(),
             member_id: member.id.to_string(),
@@ -107,6 +171,15 @@ impl Session {
         }
 
         facts.silent = is_silent(seen, view.role, status.election_timeout);
+        facts.restarts = vitals.restarts_of(member.id);
+        facts.loses_large_packets = lost.contains(&member.id);
+        if let Some(peer) = self.running().and_then(|running| running.consensus.peer(member.id)) {
+            facts.failure = peer.health().failure();
+            facts.refusal = facts.failure.as_deref().and_then(refusal_in);
+            facts.late_pings = peer.health().late_pings();
+            facts.clock_ahead_ms = peer.health().clock_ahead_ms();
+        }
+
         if view.role == Role::Leader {
             facts.replication = recent.latency(|sample| sample.replication.get(&member.id).copied());
             facts.lag_entries = view.last_log.unwrap_or(0).saturating_sub(seen.matched.unwrap_or(0));
@@ -145,6 +218,18 @@ fn is_silent(member: &MemberView, role: Role, election_timeout: Duration) -> boo
         None => member.unreachable,
     };
     !member.has_started() || is_lost || (role == Role::Leader && misses_heartbeats)
+}
+
+/// Tells a refusal from silence. The errors of rustls have passed through hyper and tonic, so only their text is left.
+fn refusal_in(failure: &str) -> Option<Refusal> {
+    let signs = [
+        (secret::OTHER_SECRET, Refusal::OtherSecret),
+        (secret::NO_SECRET, Refusal::NoSecret),
+        (NO_CLUSTER_YET, Refusal::NoData),
+        ("certificate", Refusal::Certificate),
+        ("fatal alert", Refusal::Certificate),
+    ];
+    signs.into_iter().find(|(sign, _)| failure.contains(sign)).map(|(_, refusal)| refusal)
 }
 
 /// The settings whose difference would make the cluster's behaviour depend on the node that leads or answers.

@@ -9,7 +9,7 @@
 //! - `status`, `facts`: the state of the node, and its measurements;
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
 //! - [`idempotency`]: writes that can be repeated safely;
-//! - [`observe`]: data for the web page;
+//! - [`observe`]: data for the web page, and `relay`: requests for another member;
 //! - `requests`: the description of each request, for `top`, the slow-request log and the audit log;
 //! - `login`, `tokens`, `login_throttle`: authentication.
 //!
@@ -34,6 +34,7 @@ mod maintenance;
 mod moments;
 pub mod observe;
 pub mod ops;
+mod relay;
 mod requests;
 mod revert;
 mod status;
@@ -63,7 +64,8 @@ pub use self::watches::{WatchEvent, Watches};
 #[doc(hidden)]
 pub use self::watches::WatchEvent as Told;
 pub use crate::reads::ReadOptions;
-pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load};
+pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
+pub use crate::vitals::{POINT_SPAN, Point};
 pub use crate::writes::{WriteOptions, Written};
 
 impl Session {

@@ -7,7 +7,9 @@ use std::borrow::Borrow;
 
 use tokio::time::Instant;
 
-use crate::requests::{Busiest, Excerpt, Finished, Kind, Outcome, Request, Subject, is_denial, operation_of};
+use crate::requests::{
+    Busiest, Excerpt, Finished, Kind, Outcome, Request, SlowRequest, Subject, is_denial, operation_of,
+};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{self, command::Op, txn_op};
 use bellwether_store::{Access, KeyRange};
@@ -33,7 +35,9 @@ impl<S: Borrow<Session>> Tracked<S> {
         let user = session.caller().user_name();
         let address = session.remote.as_ref().map(|remote| remote.address);
         let finished = Finished { address, user, request: &self.request, outcome, ended: Instant::now() };
-        session.node().requests.note(&finished);
+        let node = session.node();
+        node.requests.note(&finished);
+        node.vitals.outcomes.note(&finished, || node.leaderless.now());
     }
 
     pub fn finish_with<T>(&mut self, result: Result<T>) -> Result<T> {
@@ -73,6 +77,11 @@ impl Session {
     /// this, because they name other users and their keys.
     pub fn busiest(&self) -> Result<Busiest> {
         Ok(self.authorize("top", Access::Root)?.requests.busiest())
+    }
+
+    /// Returns the latest slow requests of this node, the newest first. Like [`Session::busiest`], only for `root`.
+    pub fn slow_requests(&self) -> Result<Vec<SlowRequest>> {
+        Ok(self.authorize("top", Access::Root)?.requests.slowest())
     }
 
     /// Returns the number of audit records that this node has dropped since its start.

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 
 use crate::health::no_leader;
 use crate::membership::changes::MemberStatus;
+use crate::vitals::applying::STOPPED;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
 use bellwether_raft::election::{Condition, Reason};
 use bellwether_raft::types::Aim;
@@ -17,7 +18,7 @@ use super::Session;
 use super::ops::AlarmKind;
 
 /// The reason why no node is ready while an operator's alarm forbids all writes.
-const CORRUPT: &str = "alarm activated: CORRUPT; `etcdctl alarm disarm` clears it";
+const CORRUPT: &str = "alarm activated: CORRUPT; `bellwether alarm disarm` clears it";
 
 /// What a node must be ready for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -190,6 +191,9 @@ impl Session {
         }
         if view.leader.is_none() {
             return Some(no_leader(view));
+        }
+        if health.has_stopped_applying() {
+            return Some(STOPPED.to_owned());
         }
         if !self.node().reads.has_recovered() {
             return Some("catching up with the data from before the restart".to_owned());

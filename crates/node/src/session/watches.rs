@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
 use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
 use bellwether_base::error::{Error, Result};
@@ -33,11 +34,19 @@ pub enum WatchEvent {
 }
 
 impl Session {
+    /// The error for [`Ended::Stopping`].
+    pub fn why_watches_stop(&self) -> Error {
+        match self.node().health.has_stopped_applying() {
+            true => Error::NotReady { why: format!("{STOPPED}: watch on another node") },
+            false => Error::Stopping,
+        }
+    }
+
     /// Opens a stream of watches on this member's store, as soon as the store may be read.
     pub async fn watch(&self, timeout: Duration) -> Result<Watches> {
         let node = self.node();
-        if node.health.is_draining() {
-            return Err(Error::Stopping);
+        if node.health.is_draining() || node.health.has_stopped_applying() {
+            return Err(self.why_watches_stop());
         }
         let local = Consistency::Local;
         let options = ReadOptions { consistency: local, min_revision: None, timeout, awaits_leader: false };

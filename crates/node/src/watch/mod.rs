@@ -89,7 +89,7 @@ pub enum Delivery {
 /// The reason why this node ends a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The node stops. The client can continue on another member from the same revision.
+    /// The node stops, or has stopped applying entries. The client can continue on another member from the same revision.
     Stopping,
     /// This node's state is known to differ from the state of the other members.
     StateDiffers,
@@ -135,6 +135,11 @@ impl Hub {
     /// Opens a stream without watches.
     pub fn open_stream(&self) -> Result<WatchStream, RefusedWatch> {
         WatchStream::new(self.clone())
+    }
+
+    /// Ends all streams for as long as `is_suspended` holds.
+    pub(crate) fn suspend(&self, is_suspended: bool) {
+        self.inner.state.lock().suspend(is_suspended);
     }
 
     /// Ends all streams, including those that are opened later.

@@ -48,6 +48,8 @@ pub struct WatchState {
     /// Notified when the first watcher arrives.
     wanted: Arc<Notify>,
     ended: Option<Ended>,
+    /// Like `ended`, but independent of it, so that lifting one never lifts the other.
+    is_suspended: bool,
 }
 
 struct Watcher {
@@ -117,6 +119,7 @@ impl WatchState {
             expecting: Vec::new(),
             wanted: Arc::default(),
             ended: None,
+            is_suspended: false,
         }
     }
 
@@ -156,7 +159,12 @@ impl WatchState {
     }
 
     pub fn ended(&self) -> Option<Ended> {
-        self.ended
+        self.ended.or(self.is_suspended.then_some(Ended::Stopping))
+    }
+
+    pub fn suspend(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+        self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }
 
     /// Ends all streams, and new ones until [`WatchState::go_on`].

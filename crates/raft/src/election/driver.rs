@@ -178,6 +178,9 @@ impl Consensus {
     }
 
     pub fn note_ping(&self, from: MemberId, ping: pb::Ping) {
+        if let Some(peer) = self.peer(from).filter(|_| ping.time_ms != 0) {
+            peer.health().note_clock(ping.time_ms, self.inner.clock.now_ms());
+        }
         let candidacy = ping.candidacy.map(|pb::Candidacy { priority, distances }| {
             let distances =
                 distances.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
@@ -197,6 +200,7 @@ impl Consensus {
     pub async fn transfer(&self, to: MemberId, by_operator: bool) {
         self.note_appointment(self.term(), to, by_operator);
         if to != self.me() {
+            self.inner.handed_over.store(self.term(), std::sync::atomic::Ordering::Relaxed);
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
         }

@@ -76,7 +76,8 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
     let (mut was_lost, mut bytes_before) = (false, traffic());
     loop {
         let candidacy = (lane == Lane::Control).then(|| consensus.candidacy()).flatten();
-        let pinged = ping(peer, lane, Ping { candidacy, ..Ping::default() }).await;
+        let time_ms = if lane == Lane::Control { consensus.inner.clock.now_ms() } else { 0 };
+        let pinged = ping(peer, lane, Ping { candidacy, time_ms, ..Ping::default() }).await;
         if lane != Lane::Control {
             tokio::time::sleep(DATA_PAUSE).await;
             continue;
@@ -86,6 +87,7 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
             Pinged::Answered(None) => continue,
             Pinged::Answered(Some(round_trip)) => {
                 peer.note_round_trip(Some(round_trip));
+                peer.health().note_answer(round_trip);
                 let before = std::mem::replace(&mut bytes_before, traffic());
                 let is_busy = bytes_before - before > QUIET_LINK_BYTES;
                 consensus.pool().distances().note_distance(peer.id(), round_trip, is_busy);
@@ -94,8 +96,9 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
                     peer.note_answer();
                 }
             }
-            Pinged::Refused => {}
-            Pinged::Lost => {
+            Pinged::Refused(why) => peer.health().note_failure(why),
+            Pinged::Lost(why) => {
+                peer.health().note_failure(why);
                 was_lost = true;
                 peer.note_round_trip(None);
                 peer.note_silence();
@@ -108,20 +111,23 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
 enum Pinged {
     Answered(Option<Duration>),
     /// The member is there, but is starting or has an objection. Real messages report that.
-    Refused,
-    Lost,
+    Refused(String),
+    Lost(String),
 }
 
 async fn ping(peer: &Peer, lane: Lane, ping: Ping) -> Pinged {
-    let Ok(connection) = peer.connection(lane).await else { return Pinged::Lost };
+    let connection = match peer.connection(lane).await {
+        Ok(connection) => connection,
+        Err(why) => return Pinged::Lost(why),
+    };
     match connection.ping(ping, peer.timing()).await {
         Ok(round_trip) => Pinged::Answered(round_trip),
         Err(status) if refusal_kind(&status).is_some_and(|kind| kind != RefusalKind::WrongAddress) => {
-            Pinged::Refused
+            Pinged::Refused(status.message().to_owned())
         }
-        Err(_) => {
+        Err(status) => {
             connection.close();
-            Pinged::Lost
+            Pinged::Lost(status.message().to_owned())
         }
     }
 }

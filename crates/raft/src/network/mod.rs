@@ -5,7 +5,7 @@
 //!   takes messages back from a connection that the engine no longer uses.
 //! - `server` receives messages for the engine. With `fetch`, a node whose engine cannot start gets a snapshot.
 //! - `pool` has each member's `connection`s, which `keep_alive` keeps open. `addresses` has the new addresses of
-//!   members that have moved.
+//!   members that have moved, and `link_health` what the pings reveal for a diagnosis.
 //! - `faults` disturbs both directions on demand.
 //!
 //! Each unary message, and the first one of each stream, has a header: the cluster, the sender and its run,
@@ -22,6 +22,7 @@ pub mod fetch;
 mod fuzz;
 pub(super) mod heartbeat;
 mod keep_alive;
+pub mod link_health;
 mod pacing;
 pub mod pool;
 pub mod progress;

@@ -1,6 +1,7 @@
 //! Receives messages for openraft. The caller has checked the header of each message.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -98,6 +99,8 @@ impl RaftServer {
     pub async fn heartbeat(&self, message: pb::AppendRequest) -> Result<pb::AppendReply, Status> {
         let request = request_from_pb(message)?;
         self.check_committed(&request)?;
+        let announced = request.leader_commit.map_or(0, |id| id.index);
+        self.consensus.inner.announced_commit.fetch_max(announced, Ordering::Relaxed);
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let mut answering = pin!(self.consensus.inner.raft.append_entries(request));
@@ -169,6 +172,7 @@ impl RaftServer {
         }
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = message.last.map(log_id_from_pb);
+        self.consensus.inner.handed_over.store(from.leader_id.term, Ordering::Relaxed);
         if message.to == self.consensus.inner.options.me.0 {
             self.consensus.note_appointment(from.leader_id.term, self.consensus.me(), message.by_operator);
             // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.

@@ -11,7 +11,7 @@ use rustix::fs::{Advice, MemfdFlags, OFlags, fadvise, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::Signal;
 
-use super::Usage;
+use super::{CpuLimit, Segments, Usage};
 
 /// The kernel reports at least this number if there is no limit of memory.
 const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -120,22 +120,63 @@ pub fn memory_limit() -> Option<u64> {
     memory_limit_of(&groups, |file| fs::read_to_string(file).ok())
 }
 
-/// `groups` names the control groups of a process, one per line: `0::/path` in version 2, and
-/// `4:memory:/path` in version 1. The limits of all groups above them count, too. A container sees its own
-/// group as the topmost one, even if `groups` has the path outside the container.
 fn memory_limit_of(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let limits = groups.lines().filter_map(|line| {
+    let limit = |group: PathBuf| {
+        let text = read(&group.join("memory.max")).or_else(|| read(&group.join("memory.limit_in_bytes")))?;
+        // The file has the word `max` if the group has no limit.
+        text.trim().parse().ok()
+    };
+    directories_of(groups, "memory").filter_map(limit).min().filter(|limit| *limit < UNLIMITED_BYTES)
+}
+
+pub fn cpu_limit() -> Option<CpuLimit> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    cpu_limit_of(&groups, |file| fs::read_to_string(file).ok())
+}
+
+fn cpu_limit_of(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<CpuLimit> {
+    let limit = |group: PathBuf| {
+        let read = |file: &str| read(&group.join(file));
+        let version_1 = || Some(read("cpu.cfs_quota_us")? + " " + &read("cpu.cfs_period_us")?);
+        let text = read("cpu.max").or_else(version_1)?;
+
+        // A group without a limit has the quota `max` or -1.
+        let mut numbers = text.split_ascii_whitespace().map(|word| word.parse::<u64>().ok());
+        let (quota_us, period_us) = (numbers.next()??, numbers.next()??);
+        let periods: u64 = named(&read("cpu.stat")?, "nr_throttled ")?.parse().ok()?;
+        let throttled = Duration::from_micros(periods.saturating_mul(period_us));
+        Some(CpuLimit { cores: quota_us as f64 / period_us as f64, throttled })
+    };
+    directories_of(groups, "cpu").filter_map(limit).min_by(|a, b| a.cores.total_cmp(&b.cores))
+}
+
+/// The directories whose limits for this controller apply to a process.
+///
+/// `groups` names its control groups, one per line: `0::/path` in version 2, and `4:memory:/path` in version 1.
+/// The limits of all groups above them count, too. A container sees its own group as the topmost one, even if
+/// `groups` has the path outside the container.
+fn directories_of<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<Item = PathBuf> + 'a {
+    let of_line = move |line: &'a str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        let root = match controllers {
+            "" => PathBuf::from("/sys/fs/cgroup"),
+            _ if controllers.split(',').any(|name| name == controller) => {
+                Path::new("/sys/fs/cgroup").join(controller)
+            }
             _ => return None,
         };
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        // The file has the word `max` if the group has no limit.
-        groups.filter_map(|group| read(&Path::new(root).join(group).join(file))?.trim().parse().ok()).min()
-    });
-    limits.min().filter(|limit| *limit < UNLIMITED_BYTES)
+        Some(Path::new(group.trim_start_matches('/')).ancestors().map(move |group| root.join(group)))
+    };
+    groups.lines().filter_map(of_line).flatten()
+}
+
+pub fn tcp_segments() -> Option<Segments> {
+    let text = fs::read_to_string("/proc/self/net/snmp").ok()?;
+    // One line has the names, and the next one the values.
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_ascii_whitespace);
+    let columns = lines.next()?.zip(lines.next()?);
+    let count = |wanted: &str| columns.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
+    Some(Segments { sent: count("OutSegs")?, retransmitted: count("RetransSegs")? })
 }
 
 #[cfg(test)]
@@ -169,6 +210,28 @@ mod tests {
                 file.map(|(_, text)| (*text).to_owned())
             };
             assert_eq!(memory_limit_of(groups, read), limit, "{groups} {files:?}");
+        }
+    }
+
+    #[test]
+    fn the_lowest_cpu_quota_counts_in_both_versions() {
+        let stat = "nr_periods 90\nnr_throttled 30\n";
+        let version_2 = [
+            ("/sys/fs/cgroup/a/b/cpu.max", "max 100000\n"),
+            ("/sys/fs/cgroup/a/cpu.max", "2000 100000\n"),
+            ("/sys/fs/cgroup/a/cpu.stat", stat),
+        ];
+        let version_1 = [
+            ("/sys/fs/cgroup/cpu/a/cpu.cfs_quota_us", "2000\n"),
+            ("/sys/fs/cgroup/cpu/a/cpu.cfs_period_us", "100000\n"),
+            ("/sys/fs/cgroup/cpu/a/cpu.stat", stat),
+        ];
+        for (groups, files) in [("0::/a/b", version_2), ("3:cpuset:/x\n5:cpu,cpuacct:/a", version_1)] {
+            let read =
+                |path: &Path| Some(files.iter().find(|(name, _)| Path::new(name) == path)?.1.to_owned());
+            let limit = CpuLimit { cores: 0.02, throttled: Duration::from_secs(3) };
+            assert_eq!(cpu_limit_of(groups, read), Some(limit), "{groups}");
+            assert_eq!(cpu_limit_of("0::/", read), None);
         }
     }
 

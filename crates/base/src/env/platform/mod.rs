@@ -31,3 +31,18 @@ pub struct Usage {
     /// The start of the process, since the Unix epoch.
     pub started_at: Duration,
 }
+
+/// The CPU quota of a container or service.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CpuLimit {
+    pub cores: f64,
+    /// The total length of the periods in which the quota ran out.
+    pub throttled: Duration,
+}
+
+/// The TCP segments that all processes of a network namespace have sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Segments {
+    pub sent: u64,
+    pub retransmitted: u64,
+}

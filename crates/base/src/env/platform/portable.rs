@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
-use super::Usage;
+use super::{CpuLimit, Segments, Usage};
 
 /// Opens a file a second time, for writes that bypass the page cache and are durable when they return.
 pub fn open_direct(_file: &File) -> Option<File> {
@@ -35,6 +35,16 @@ pub fn lower_thread_priority() {}
 /// The memory that the container or service of this process may use, in bytes. `None` means that there is no
 /// limit. The memory of the machine does not count.
 pub fn memory_limit() -> Option<u64> {
+    None
+}
+
+/// The lowest CPU quota that applies to this process. `None` means that there is none.
+pub fn cpu_limit() -> Option<CpuLimit> {
+    None
+}
+
+/// The counters of TCP, if the system publishes them.
+pub fn tcp_segments() -> Option<Segments> {
     None
 }
 

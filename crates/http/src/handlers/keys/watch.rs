@@ -119,9 +119,9 @@ fn refused(why: RefusedWatch) -> ApiError {
     }
 }
 
-fn ended(why: Ended) -> ApiError {
+fn ended(session: &Session, why: Ended) -> ApiError {
     match why {
-        Ended::Stopping => Error::Stopping.into(),
+        Ended::Stopping => session.why_watches_stop().into(),
         Ended::StateDiffers => Error::StateDiffers { why: "this node is in alarm".to_owned() }.into(),
         Ended::LoggedOut => Error::from(Unauthorized::UserEmpty).into(),
     }
@@ -242,7 +242,7 @@ impl Watching {
 
     /// The text for a message of the node. The message may also end the stream.
     fn text_of(&mut self, told: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
-        let delivery = match told.map_err(ended)? {
+        let delivery = match told.map_err(|why| ended(&self.session, why))? {
             WatchEvent::Delivery(delivery) => delivery,
             WatchEvent::Forbidden { why, .. } => return Err(why.into()),
         };

@@ -1,18 +1,35 @@
-//! `GET /v1/facts` and `POST /v1/diagnosis`: this node's measurements, and the findings from those of all nodes.
+//! `/v1/facts` and `/v1/diagnosis`: this node's measurements, and the findings from those of all nodes.
 //!
-//! The client collects the facts, because it may reach nodes that cannot reach each other. The diagnosis depends
-//! only on the request, so any node gives the same one.
+//! With `GET`, this node gathers the facts from the other members, so one address is enough. With `POST`, the client
+//! brings them, because in a partition it may reach nodes that cannot reach each other.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
 use http::StatusCode;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
+use crate::request::params::{ENDPOINT, PROBE};
+use crate::{relay, reply};
 use bellwether_api::RequestBody;
 use bellwether_base::env::panics;
-use bellwether_doctor::{Survey, diagnose};
+use bellwether_doctor::{Facts, Member, Report, Survey, Unanswered, diagnose};
+use bellwether_node::{RelayError, Session};
 
+/// The time for a member's facts. A node that is short of CPU needs a while, and has the most to tell.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The additional time for its probe.
+const PROBE_PATIENCE: Duration = Duration::from_secs(2);
+/// The time for a member that answers no pings.
+const SILENT_PATIENCE: Duration = Duration::from_secs(1);
+/// A connection takes up to five round trips, and a probe makes another one.
+const ROUND_TRIPS: u32 = 14;
+/// A suggested command repeats the endpoint, so it must be as short as a URL.
+const MAX_ENDPOINT_BYTES: usize = 2048;
 /// The rules compare each member with each other one, so their input is limited. Clusters have three to seven.
 const MAX_NODES: usize = 32;
 /// Room for the facts of that many nodes about each other.
@@ -26,8 +43,79 @@ struct Question {
     endpoint: Option<String>,
 }
 
-pub fn facts(request: &Request<'_>) -> ApiResult {
+#[derive(Serialize, JsonSchema)]
+pub struct GatheredReply {
+    #[serde(flatten)]
+    report: Report,
+    /// The facts from which the report was made, this node's first, and the members that sent none.
+    facts: Vec<Facts>,
+    outdated: Vec<String>,
+    unanswered: Vec<Unanswered>,
+}
+
+pub async fn facts(request: &Request<'_>) -> ApiResult {
+    if request.query.flag(PROBE) {
+        request.session.probe().await?;
+    }
     Ok(reply::json(StatusCode::OK, &request.session.facts()?))
+}
+
+pub async fn gathered(request: &Request<'_>) -> ApiResult {
+    let (session, probed) = (request.session, request.query.flag(PROBE));
+    let flags = flags_for(request.query.text(ENDPOINT)).map_err(ApiError::invalid)?;
+    let _place = request.shared.long_calls.enter()?;
+
+    // A node that has lost its disk is two members for a while, but answers only as one.
+    let mut members = session.facts()?.members;
+    members.retain(|member| member.node_id != session.config().name.as_str());
+    members.sort_by_key(|member| member.round_trip_ms.is_some());
+    let members: BTreeMap<_, _> = members.iter().map(|member| (&member.node_id, member)).collect();
+    let asking = join_all(members.values().map(|member| facts_of(session, member, probed)));
+    let (answers, own_probe) =
+        tokio::join!(asking, async { if probed { session.probe().await } else { Ok(()) } });
+    own_probe?;
+
+    let mut survey = Survey { facts: vec![session.facts()?], probed, ..Survey::default() };
+    for (member, answer) in members.values().zip(answers) {
+        match answer {
+            Ok(facts) => survey.facts.push(facts),
+            Err(RelayError::Outdated) => survey.outdated.push(member.node_id.clone()),
+            Err(error) => {
+                survey.unanswered.push(Unanswered { url: member.url.clone(), why: error.to_string() })
+            }
+        }
+    }
+    let report = diagnose(&survey, &flags);
+    let Survey { facts, outdated, unanswered, .. } = survey;
+    Ok(reply::json(StatusCode::OK, &GatheredReply { report, facts, outdated, unanswered }))
+}
+
+async fn facts_of(session: &Session, member: &Member, probed: bool) -> Result<Facts, RelayError> {
+    let (target, patience) = match probed {
+        true => ("/v1/facts?probe=true", PATIENCE + PROBE_PATIENCE),
+        false => ("/v1/facts", PATIENCE),
+    };
+    let patience = match member.round_trip_ms {
+        None if member.silent => SILENT_PATIENCE,
+        round_trip_ms => {
+            patience + Duration::from_millis(round_trip_ms.unwrap_or(0.0).min(300.0) as u64) * ROUND_TRIPS
+        }
+    };
+    let late =
+        |_| RelayError::Broken(format!("it did not answer {} within {patience:.0?}", session.config().name));
+    let text = tokio::time::timeout(patience, relay::get(session, &member.node_id, target))
+        .await
+        .map_err(late)??;
+    serde_json::from_slice(&text).map_err(|error| RelayError::Broken(format!("unreadable facts: {error}")))
+}
+
+fn flags_for(endpoint: Option<&str>) -> Result<Vec<String>, String> {
+    match endpoint {
+        Some(url) if url.len() > MAX_ENDPOINT_BYTES => {
+            Err(format!("the endpoint has more than {MAX_ENDPOINT_BYTES} bytes"))
+        }
+        _ => Ok(endpoint.into_iter().flat_map(|url| ["--endpoint".to_owned(), url.to_owned()]).collect()),
+    }
 }
 
 pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
@@ -36,25 +124,21 @@ pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResu
         ApiError::invalid(why).with_hint(r#"send the replies of GET /v1/facts as {"facts":[...]}"#)
     })?;
 
+    let flags = flags_for(endpoint.as_deref()).map_err(ApiError::invalid)?;
+
     // Like a parser, the rules share no state, and compute with whatever numbers the client has sent.
-    let flags: Vec<String> = endpoint.into_iter().flat_map(|url| ["--endpoint".to_owned(), url]).collect();
     Ok(reply::json(StatusCode::OK, &panics::parse(|| diagnose(&survey, &flags))?))
 }
 
 fn parse(text: &[u8]) -> Result<Question, String> {
-    /// A suggested command repeats the endpoint, so it must be as short as a URL.
-    const MAX_ENDPOINT_BYTES: usize = 2048;
-
     if text.len() > MAX_SURVEY_BYTES {
         return Err(format!("the facts have more than {MAX_SURVEY_BYTES} bytes"));
     }
     let question: Question =
         serde_json::from_slice(text).map_err(|error| format!("invalid facts: {error}"))?;
-    if question.endpoint.as_ref().is_some_and(|endpoint| endpoint.len() > MAX_ENDPOINT_BYTES) {
-        return Err(format!("the endpoint has more than {MAX_ENDPOINT_BYTES} bytes"));
-    }
-    let Survey { facts, outdated, unanswered } = &question.survey;
-    let lists = facts.iter().flat_map(|facts| [facts.members.len(), facts.settings.len()]);
+    let Survey { facts, outdated, unanswered, .. } = &question.survey;
+    let lists =
+        facts.iter().flat_map(|facts| [facts.members.len(), facts.settings.len(), facts.alarms.len()]);
     match lists.chain([facts.len(), outdated.len(), unanswered.len()]).all(|length| length <= MAX_NODES) {
         true => Ok(question),
         false => Err(format!("a list has more than {MAX_NODES} items")),

@@ -2,6 +2,7 @@
 //! of every member.
 
 mod figures;
+mod gathered;
 
 use std::iter::zip;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use crate::handlers::cluster::members::MemberReply;
 use crate::reply::error::ApiResult;
 use crate::reply::events as sse;
 use crate::request::Request;
+use crate::request::params::MEMBERS;
 use bellwether_base::types::{LogIndex, MemberName, Revision, Role, Term};
 use bellwether_node::session::Session;
 use bellwether_node::session::observe::{
@@ -28,7 +30,11 @@ const REFRESH: Duration = Duration::from_millis(500);
 
 pub fn get(request: &Request<'_>) -> ApiResult {
     let permit = request.shared.long_calls.enter()?;
-    Ok(sse::reply(request.session, permit, listen(request.session.clone())))
+    let session = request.session.clone();
+    Ok(match request.query.text(MEMBERS) {
+        Some("all") => sse::reply(request.session, permit, gathered::listen(session)),
+        _ => sse::reply(request.session, permit, listen(session)),
+    })
 }
 
 /// Yields events until the client loses its permission, or the node stops.

@@ -15,6 +15,7 @@ use crate::reply::error::ApiResult;
 use crate::request::params::{EXCLUDE, SERIALIZABLE};
 use crate::request::{Request, media};
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
+use bellwether_node::session::ops::AlarmKind;
 use bellwether_node::{Session, Status};
 
 pub async fn live(request: &Request<'_>) -> ApiResult {
@@ -34,7 +35,9 @@ pub async fn ready(request: &Request<'_>) -> ApiResult {
         return checks::report(request, checks::READY).await;
     }
     let json = media::accepts(request.headers, "application/json");
-    Ok(ready_reply(&session.status(), session.lacks_room(), json))
+    let no_space = session.alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
+    let caveat = no_space.then(|| if session.lacks_room() { NO_ROOM } else { NO_SPACE_ALARM });
+    Ok(ready_reply(&session.status(), caveat, json))
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -49,11 +52,14 @@ pub const OPENING: &str =
     "this node still reads its data or repairs it, which takes minutes for a large store";
 /// The answer of a node with little room left. The node is ready, because reads and deletes still work.
 const NO_ROOM: &str = "writes that grow the data may be refused: the free disk space is below MIN_FREE_BYTES, or the store has nearly reached QUOTA_BACKEND_BYTES";
+const NO_SPACE_ALARM: &str =
+    "the alarm NOSPACE refuses writes that grow the data: `bellwether alarm disarm` clears it";
 
-fn ready_reply(status: &Status, lacks_room: bool, json: bool) -> Response<Body> {
+/// `caveat` is what a ready node cannot do.
+fn ready_reply(status: &Status, caveat: Option<&str>, json: bool) -> Response<Body> {
     let stopping = status.draining.then_some("this node is stopping");
     let reason = stopping.or(status.not_ready.as_deref());
-    let notes = [reason.or(lacks_room.then_some(NO_ROOM)), status.warning.as_deref()];
+    let notes = [reason.or(caveat), status.warning.as_deref()];
     let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
     readiness(reason.is_none(), Some(notes.as_str()).filter(|notes| !notes.is_empty()), json)
 }
@@ -156,21 +162,21 @@ mod tests {
 
     #[tokio::test]
     async fn says_why_not() {
-        let ready = ready_reply(&example(), false, true);
+        let ready = ready_reply(&example(), None, true);
         assert_eq!(ready.status(), StatusCode::OK);
         assert_eq!(body_of(ready).await, json!({"ready": true}));
         let waiting = Status { not_ready: Some("waiting for node-2".into()), ..example() };
-        let reply = ready_reply(&waiting, false, true);
+        let reply = ready_reply(&waiting, None, true);
         assert_eq!(reply.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(body_of(reply).await, json!({"ready": false, "reason": "waiting for node-2"}));
         assert_eq!(body_of(health_reply("")).await, json!({"health": "true", "reason": ""}));
         let unhealthy = health_reply("ALARM NOSPACE");
         assert_eq!(unhealthy.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(body_of(unhealthy).await, json!({"health": "false", "reason": "ALARM NOSPACE"}));
-        let low = ready_reply(&example(), true, true);
+        let low = ready_reply(&example(), Some(NO_ROOM), true);
         assert_eq!(low.status(), StatusCode::OK);
         assert_eq!(body_of(low).await["reason"], json!(NO_ROOM));
         let stopping = Status { draining: true, ..example() };
-        assert_eq!(ready_reply(&stopping, false, false).status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(ready_reply(&stopping, None, false).status(), StatusCode::SERVICE_UNAVAILABLE);
     }
 }

@@ -7,5 +7,6 @@ pub mod health;
 pub mod scrape;
 mod scrape_facts;
 mod scrape_text;
+pub mod series;
 pub mod status;
 pub mod top;

@@ -1,13 +1,15 @@
 //! The gauges of `/metrics` that come from the same facts as the findings of `bellwether doctor`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use bellwether_base::metrics::as_gauge;
 use bellwether_base::metrics::scrape::family;
-use bellwether_doctor::Facts;
+use bellwether_doctor::{Facts, findings_of};
 
 /// A gauge has no series while its value is unknown.
 pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -45,5 +47,35 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
 
     let lags = members.map(|(labels, member)| (labels, seconds(member.lag_ms as f64)));
     let help = "On the leader: the age of the oldest entry that the member lacks, up to about 10 s";
-    family(encoder, "bellwether_follower_lag_seconds", help, lags)
+    family(encoder, "bellwether_follower_lag_seconds", help, lags)?;
+    verdict(facts, encoder)
+}
+
+/// Two members may have one name, and two findings one cause, but each series may appear only once.
+fn verdict(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let mut answers = BTreeMap::new();
+    facts
+        .members
+        .iter()
+        .for_each(|member| *answers.entry(member.node_id.as_str()).or_insert(false) |= !member.silent);
+    let answers = answers.into_iter().map(|(name, is_up)| ([("member", name)], as_gauge(is_up.into())));
+    family(encoder, "bellwether_member_up", "1 when that member answers this node", answers)?;
+
+    let findings = findings_of(facts.clone());
+    let kinds: BTreeSet<_> =
+        findings.iter().map(|finding| (name_of(finding.cause), name_of(finding.severity))).collect();
+    let kinds = kinds
+        .iter()
+        .map(|(cause, severity)| ([("cause", &cause[..]), ("severity", &severity[..])], as_gauge(1)));
+    family(
+        encoder,
+        "bellwether_finding",
+        "1 for each finding of `bellwether doctor` that this node can make alone",
+        kinds,
+    )
+}
+
+/// The name of a variant in JSON.
+fn name_of(variant: impl serde::Serialize) -> String {
+    serde_json::json!(variant).as_str().expect("causes and severities are plain names").to_owned()
 }

@@ -30,6 +30,8 @@ pub struct StatusReply<'a> {
     ready: bool,
     compacted_revision: Revision,
     members: Vec<MemberReply<'a>>,
+    /// The names of the members that do not answer this node. A client that has not logged in gets them, too.
+    silent_members: Vec<String>,
     version: &'static str,
     uptime_seconds: u64,
     disk_bytes: u64,
@@ -81,6 +83,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         ready: status.not_ready.is_none(),
         compacted_revision: stats.compacted,
         members: status.members.iter().map(MemberReply::from).collect(),
+        silent_members: session.silent_members(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_seconds: session.uptime().as_secs(),
         disk_bytes: stats.disk_bytes + session.log_disk_bytes(),

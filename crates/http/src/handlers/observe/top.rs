@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::reply::error::ApiResult;
 use crate::request::Request;
-use bellwether_node::session::{Busiest, Load};
+use bellwether_node::session::{Busiest, Load, SlowRequest};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -38,6 +38,8 @@ pub struct TopReply {
     total: TopLoad,
     clients: Vec<TopClient>,
     prefixes: Vec<TopPrefix>,
+    /// The last 20 requests of the slow-request log, the newest first.
+    slow: Vec<SlowRequest>,
 }
 
 impl From<Load> for TopLoad {
@@ -54,7 +56,13 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         .collect();
     let prefixes =
         prefixes.into_iter().map(|it| TopPrefix { prefix: it.prefix, load: it.load.into() }).collect();
-    let body =
-        TopReply { seconds: window.as_millis() as f64 / 1000.0, total: total.into(), clients, prefixes };
+    let slow = request.session.slow_requests()?;
+    let body = TopReply {
+        seconds: window.as_millis() as f64 / 1000.0,
+        total: total.into(),
+        clients,
+        prefixes,
+        slow,
+    };
     Ok(request.reply(&body))
 }

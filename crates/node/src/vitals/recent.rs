@@ -6,66 +6,68 @@
 //! after five seconds, but a single stall has no effect.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use super::SAMPLE_PAUSE;
+use super::outcomes::Outcomes;
+use bellwether_base::env::process::{CpuLimit, Segments};
 use bellwether_base::metrics::quantile::Buckets;
-use bellwether_base::metrics::requests::{READS, WRITES};
 use bellwether_base::metrics::{Metrics, Timings, Total};
 use bellwether_base::types::{LogIndex, MemberId, Term};
 use bellwether_doctor::Latency;
 use bellwether_raft::Consensus;
 
-const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
 /// Long enough to ignore a stall, and short enough that a finding follows its cause within seconds.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Elections are rare, so they are counted for longer.
-const ELECTION_WINDOW: Duration = Duration::from_secs(600);
 /// The time between two timers whose delay is measured. Each wakes an idle thread.
-const PROBE_PAUSE: Duration = Duration::from_millis(200);
+const TIMER_PAUSE: Duration = Duration::from_millis(200);
 
 /// The counters at one moment.
+#[derive(Clone)]
 pub struct Sample {
-    at: Instant,
+    pub at: Instant,
     pub term: Term,
     pub last_log: Option<LogIndex>,
     pub committed: Option<LogIndex>,
     pub writes: Total,
     pub reads: Total,
-    timeouts: u64,
+    pub failed: u64,
+    pub timed_out: u64,
     pub fsync: Total,
     pub core_delay: Total,
     pub serving_delay: Total,
     pub replication: BTreeMap<MemberId, Total>,
+    pub cpu_limit: Option<CpuLimit>,
+    pub segments: Option<Segments>,
 }
 
 #[derive(Default)]
 pub struct Recent {
     /// The oldest comes first.
     samples: Mutex<VecDeque<Sample>>,
-    /// The times at which terms with a leader were first seen. The oldest is the one in which
-    /// [`ELECTION_WINDOW`] began.
-    terms: Mutex<VecDeque<(Instant, Term)>>,
-    core: Probe,
-    serving: Probe,
+    pub(super) core: ThreadDelay,
+    pub(super) serving: ThreadDelay,
 }
 
 /// Measures how late a thread runs a timer, whether its own work or other processes keep it waiting.
 #[derive(Default)]
-struct Probe {
+pub struct ThreadDelay {
     delays: Timings,
     due: Mutex<Option<Instant>>,
 }
 
-impl Probe {
-    async fn measure(&self) {
-        let due = Instant::now() + PROBE_PAUSE;
+impl ThreadDelay {
+    /// Waits for one timer, and returns its delay.
+    pub async fn measure(&self) -> Duration {
+        let due = Instant::now() + TIMER_PAUSE;
         *self.due.lock() = Some(due);
         sleep_until(due).await;
         self.delays.note(due.elapsed());
+        due.elapsed()
     }
 
     fn overdue(&self) -> Duration {
@@ -74,53 +76,34 @@ impl Probe {
 }
 
 impl Recent {
-    /// Must run on the core.
-    pub async fn probe_core(self: Arc<Self>) {
-        loop {
-            self.core.measure().await;
-        }
-    }
-
-    /// Must run on a serving thread, which stands for all of them.
-    pub async fn keep_sampling(self: Arc<Self>, consensus: Consensus, metrics: Arc<Metrics>) {
-        loop {
-            self.sample(&consensus, &metrics);
-            let next = Instant::now() + SAMPLE_PAUSE;
-            while Instant::now() < next {
-                self.serving.measure().await;
-            }
-        }
-    }
-
-    fn sample(&self, consensus: &Consensus, metrics: &Metrics) {
-        let (at, view) = (Instant::now(), consensus.view());
+    /// The present counters, without those of the machine.
+    pub(super) fn sample(&self, consensus: &Consensus, metrics: &Metrics, outcomes: &Outcomes) -> Sample {
+        let view = consensus.view();
         let others = view.members.iter().filter(|member| member.id != consensus.me());
         let peers = others.filter_map(|member| consensus.peer(member.id));
-        let sample = Sample {
-            at,
+        Sample {
+            at: Instant::now(),
             term: view.term,
             last_log: view.last_log,
             committed: view.committed,
-            writes: metrics.succeeded(WRITES).total(),
-            reads: metrics.succeeded(READS).total(),
-            timeouts: metrics.request_timeouts.get(),
+            writes: outcomes.writes.all.total(),
+            reads: outcomes.reads.all.total(),
+            failed: outcomes.failed.load(Ordering::Relaxed),
+            timed_out: outcomes.timed_out.load(Ordering::Relaxed),
             fsync: Buckets::of([&metrics.log_fsync_seconds]).total(),
             core_delay: self.core.delays.total(),
             serving_delay: self.serving.delays.total(),
             replication: peers.map(|peer| (peer.id(), peer.metrics().replication.total())).collect(),
-        };
-        let mut samples = self.samples.lock();
+            cpu_limit: None,
+            segments: None,
+        }
+    }
+
+    pub(super) fn add(&self, sample: Sample) {
+        let (at, mut samples) = (sample.at, self.samples.lock());
         samples.push_back(sample);
         while samples.get(1).is_some_and(|second| at - second.at >= WINDOW) {
             samples.pop_front();
-        }
-
-        let mut terms = self.terms.lock();
-        if view.leader.is_some() && terms.back().is_none_or(|(_, term)| *term != view.term) {
-            terms.push_back((at, view.term));
-        }
-        while terms.get(1).is_some_and(|(second, _)| at - *second >= ELECTION_WINDOW) {
-            terms.pop_front();
         }
     }
 
@@ -145,14 +128,38 @@ impl Recent {
             .map_or(0, |sample| sample.at.elapsed().as_millis() as u64)
     }
 
-    pub fn timeouts(&self) -> u64 {
+    /// Compares the first sample of the window with the last one.
+    fn change<T>(&self, compare: impl FnOnce(&Sample, &Sample) -> Option<T>) -> Option<T> {
         let samples = self.samples.lock();
-        samples.front().zip(samples.back()).map_or(0, |(first, last)| last.timeouts - first.timeouts)
+        compare(samples.front()?, samples.back()?)
     }
 
-    pub fn elections(&self) -> u64 {
-        let terms = self.terms.lock();
-        terms.front().zip(terms.back()).map_or(0, |((_, first), (_, last))| last.saturating_sub(*first))
+    /// Whether the samples reach back so far.
+    pub(super) fn covers(&self, span: Duration) -> bool {
+        self.change(|first, last| Some(last.at - first.at)).is_some_and(|covered| covered >= span)
+    }
+
+    pub fn timeouts(&self) -> u64 {
+        self.change(|first, last| Some(last.timed_out - first.timed_out)).unwrap_or(0)
+    }
+
+    /// The CPU quota in cores, and the share of the window in which it ran out.
+    pub fn throttling(&self) -> Option<(f64, f64)> {
+        let samples = self.samples.lock();
+        let last = samples.back()?;
+        // The quota may have been set within the window.
+        let (first, limit) = (samples.iter().find_map(|sample| sample.cpu_limit)?, last.cpu_limit?);
+        // A share of less than the whole window would exaggerate the busy seconds after a start.
+        let window = WINDOW.max(last.at - samples.front()?.at);
+        Some((limit.cores, limit.throttled.saturating_sub(first.throttled).div_duration_f64(window).min(1.0)))
+    }
+
+    pub fn retransmitted_share(&self) -> Option<f64> {
+        self.change(|first, last| {
+            let (first, last) = first.segments.zip(last.segments)?;
+            let sent = last.sent.checked_sub(first.sent).filter(|sent| *sent > 0)?;
+            Some(last.retransmitted.saturating_sub(first.retransmitted) as f64 / sent as f64)
+        })
     }
 }
 

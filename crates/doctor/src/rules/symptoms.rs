@@ -1,0 +1,163 @@
+//! What clients get: a failed probe, failed requests and slow ones.
+//!
+//! A symptom is a finding whether or not a rule knows its cause, so a fault that nobody has foreseen cannot end in
+//! *No findings*. It also tells how bad a known cause is. For example, an fsync of 100 ms is only a warning, but
+//! it becomes serious if requests time out meanwhile.
+
+use crate::cluster::Cluster;
+use crate::facts::{Episodes, Facts};
+use crate::report::{Cause, Finding, Severity};
+use crate::words;
+
+/// The usual latency that is too high, in addition to the round trips that a request may need.
+const SLOW_MS: f64 = 500.0;
+/// A forwarded write needs two round trips, and may wait for two more behind the batch before it.
+const ROUND_TRIPS: f64 = 4.0;
+/// A leader commits within milliseconds, and clients give up after five seconds.
+const COMMIT_LAG_MS: f64 = 3000.0;
+/// Failures that are spread over so many seconds are more than one failover.
+const LASTING_SECONDS: u64 = 3;
+/// Fewer failed or slow requests may be chance.
+const MIN_REQUESTS: u64 = 3;
+
+/// The causes of failed and slow requests, among those that may be a mere warning.
+const DELAYS: [Cause; 7] = [
+    Cause::HeavyClient,
+    Cause::CpuStarved,
+    Cause::PacketLoss,
+    Cause::SlowDisk,
+    Cause::SlowLink,
+    Cause::Lag,
+    Cause::Elections,
+];
+
+/// Adds the symptoms, and makes their possible causes as severe as they are, so that a cause stays in front.
+pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+    // These say themselves that writes fail.
+    if findings.iter().any(|finding| matches!(finding.cause, Cause::NoQuorum | Cause::Alarm)) {
+        return;
+    }
+    let has_cause = findings.iter().any(|finding| match finding.severity {
+        Severity::Serious => true,
+        Severity::Warning => DELAYS.contains(&finding.cause),
+        Severity::Note => false,
+    });
+    let symptoms =
+        [writes_fail(cluster), reads_fail(cluster, findings), requests_fail(cluster), slow(cluster)];
+
+    for mut symptom in symptoms.into_iter().flatten() {
+        let causes =
+            findings.iter_mut().filter(|it| DELAYS.contains(&it.cause) && it.severity > Severity::Note);
+        causes.for_each(|cause| cause.severity = cause.severity.max(symptom.severity));
+        if has_cause {
+            symptom.advice = "Begin with the findings above, which are the likely cause.".to_owned();
+        }
+        findings.push(symptom);
+    }
+}
+
+fn finding(
+    cluster: &Cluster<'_>,
+    severity: Severity,
+    cause: Cause,
+    title: &str,
+    evidence: String,
+) -> Finding {
+    let advice = match severity {
+        Severity::Note => "It is over. The nodes' logs of that time have the details.",
+        _ => "No rule knows the cause. Read the nodes' logs, and look for large requests or too many.",
+    };
+    let (title, advice) = (title.to_owned(), advice.to_owned());
+    Finding { severity, cause, nodes: Vec::new(), title, evidence, advice, command: cluster.command("top") }
+}
+
+fn writes_fail(cluster: &Cluster<'_>) -> Option<Finding> {
+    let leader = cluster.leader?;
+    let evidence = match cluster.probed_commit().and_then(|attempt| attempt.error.as_ref()) {
+        Some(error) => format!("A test commit on {} failed: {error}.", leader.node_id),
+        None if leader.commit_lag_ms as f64 >= COMMIT_LAG_MS + ROUND_TRIPS * cluster.farthest_ms() => {
+            let age = words::time(leader.commit_lag_ms as f64);
+            format!("{} has not committed an entry that it appended {age} ago.", leader.node_id)
+        }
+        None => return None,
+    };
+    Some(finding(
+        cluster,
+        Severity::Serious,
+        Cause::WritesFail,
+        "The cluster does not commit writes.",
+        evidence,
+    ))
+}
+
+/// A node that is not ready, or has a serious fault, has a finding already.
+fn reads_fail(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
+    let is_named = |facts: &Facts| {
+        findings.iter().any(|it| it.severity == Severity::Serious && it.nodes.contains(&facts.node_id))
+    };
+    let suspects = cluster.nodes.iter().filter(|facts| facts.not_ready.is_none() && !is_named(facts));
+    let failed = suspects.filter_map(|facts| {
+        let error = facts.probe.as_ref()?.read.as_ref()?.error.as_ref()?;
+        Some(Some(format!("A test read on {} failed: {error}.", facts.node_id)))
+    });
+    let evidence = Some(words::sentences(failed)).filter(|text| !text.is_empty())?;
+    Some(finding(cluster, Severity::Serious, Cause::RequestsFail, "Linearizable reads fail.", evidence))
+}
+
+/// The episodes of all nodes as one.
+fn joined(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Episodes>) -> Option<Episodes> {
+    cluster.nodes.iter().filter_map(|facts| of(facts)).reduce(|a, b| Episodes {
+        count: a.count.saturating_add(b.count),
+        recent: a.recent.saturating_add(b.recent),
+        recent_seconds: a.recent_seconds.max(b.recent_seconds),
+        worst_ms: a.worst_ms.max(b.worst_ms),
+        ago_seconds: a.ago_seconds.min(b.ago_seconds),
+    })
+}
+
+fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
+    let failures = joined(cluster, |facts| facts.failures)?;
+    // A client that waits five seconds for each timeout has few failures, but no success either.
+    let is_total = cluster.nodes.iter().all(|facts| facts.writes.is_none()) && failures.recent_seconds > 1;
+    let (severity, title) = match failures.recent_seconds >= LASTING_SECONDS || is_total {
+        true if failures.is_ongoing() => (Severity::Serious, "Requests fail."),
+        _ if failures.recent > 0 => (Severity::Warning, "Requests have failed."),
+        _ => (Severity::Note, "Requests failed in the last minutes."),
+    };
+
+    let with_age = |facts: &&'_ Facts| {
+        Some((facts.failures?.ago_seconds, facts.node_id.clone(), facts.last_failure.clone()?))
+    };
+    let last = cluster.nodes.iter().filter_map(with_age).min();
+    let last =
+        last.map(|(ago, node, why)| format!("The last one, {} ago on {node}: {why}.", words::span(ago)));
+    let count = format!("{} failed in five minutes.", words::count(failures.count, "request"));
+    Some(finding(cluster, severity, Cause::RequestsFail, title, words::sentences([Some(count), last])))
+}
+
+fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
+    let limit_ms = SLOW_MS + ROUND_TRIPS * cluster.farthest_ms();
+    let (writes, reads) = (cluster.slowest(|facts| facts.writes), cluster.slowest(|facts| facts.reads));
+    let probed = cluster.probed_commit().filter(|attempt| attempt.error.is_none() && attempt.ms >= limit_ms);
+    // Versions without `failures` report only their timeouts.
+    let timeouts = cluster.timeouts().filter(|_| cluster.nodes.iter().all(|facts| facts.failures.is_none()));
+    let is_usual = writes.into_iter().chain(reads).any(|ms| ms >= limit_ms) || timeouts.is_some();
+
+    let outliers = joined(cluster, |facts| facts.slow_requests);
+    let outliers = outliers.filter(|it| it.count >= MIN_REQUESTS && it.worst_ms >= limit_ms + SLOW_MS);
+    let (severity, title) = match outliers {
+        _ if is_usual || probed.is_some() => (Severity::Warning, "Requests are slow."),
+        Some(outliers) if outliers.recent > 0 => (Severity::Warning, "Some requests are slow."),
+        Some(_) => (Severity::Note, "Some requests were slow in the last minutes."),
+        None => return None,
+    };
+
+    let reads = reads.map(|ms| format!("Reads take {}.", words::time(ms)));
+    let probed = probed.map(|attempt| format!("A test commit took {}.", words::time(attempt.ms)));
+    let outliers = outliers.map(|Episodes { count, worst_ms, ago_seconds, .. }| {
+        let (worst, ago) = (words::time(worst_ms), words::span(ago_seconds));
+        format!("{count} requests in five minutes took between 1 s and {worst}, most recently {ago} ago.")
+    });
+    let evidence = words::sentences([cluster.symptoms(), reads, probed, outliers]);
+    Some(finding(cluster, severity, Cause::SlowRequests, title, evidence))
+}

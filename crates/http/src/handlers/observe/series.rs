@@ -1,0 +1,23 @@
+//! `GET /v1/series`: the last hour of this node, for charts.
+
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply;
+use crate::reply::error::ApiResult;
+use crate::request::Request;
+use bellwether_node::session::{POINT_SPAN, Point};
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SeriesReply {
+    step_seconds: u64,
+    /// The oldest comes first. A restart clears them.
+    points: Vec<Point>,
+}
+
+pub fn get(request: &Request<'_>) -> ApiResult {
+    let points = request.session.series()?;
+    Ok(reply::json(StatusCode::OK, &SeriesReply { step_seconds: POINT_SPAN.as_secs(), points }))
+}

@@ -1,0 +1,295 @@
+//! Starts consensus and the services that need a cluster, and gives each only what it uses.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use bellwether_base::env::{Disk, Workers, World};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
+
+use crate::data_dir::{clean_shutdown, forget_log_and_store};
+use crate::event_log::writes::WriteLog;
+use crate::health::{Exit, Health};
+use crate::leader_transfer::LeaderTransfer;
+use crate::lease_clock::LeaseClock;
+use crate::leases::Leases;
+use crate::maintenance::directory_check::DirectoryCheck;
+use crate::maintenance::disk::DiskSpace;
+use crate::maintenance::last_backup::LastBackup;
+use crate::maintenance::state_check::{Checks, StateComparer};
+use crate::maintenance::{compaction, scrub};
+use crate::membership::addresses::{self, Locator};
+use crate::membership::bootstrap::run::Bootstrap;
+use crate::membership::changes::Members;
+use crate::membership::directory::{Directory, NeedsRepair, State};
+use crate::membership::hello::LocalNode;
+use crate::membership::identity::Identity;
+use crate::membership::register::{Progress, Registration};
+use crate::membership::repair::repair_table;
+use crate::membership::runs::Runs;
+use crate::membership::takeover;
+use crate::peers::{Running, watch_refusals};
+use crate::reads::{ClusterReads, Reads};
+use crate::requests::Requests;
+use crate::session::{Backups, Logins};
+use crate::vitals::{Vitals, applying};
+use crate::watch::Ended;
+use crate::writes::batch::Clocks;
+use crate::writes::formats::Versions;
+use crate::writes::{WriteQueue, Writes};
+use crate::{Node, Shared, event_log, watch};
+use bellwether_base::advice::FREE_SPACE;
+use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
+use bellwether_base::env::fenced_disk::FencedDisk;
+use bellwether_base::env::jumping_clock::JumpingClock;
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_raft::election::Condition;
+use bellwether_raft::events::EventKind;
+use bellwether_raft::network::faults::Faults;
+use bellwether_raft::network::pool::PeerRefusal;
+use bellwether_raft::{Consensus, Options, election};
+use bellwether_store::Store;
+use bellwether_wal::Log;
+
+use super::Tasks;
+
+impl Node {
+    /// Finds or founds the cluster, then starts the engine and the services that need a cluster.
+    pub(super) async fn join_cluster(&self, tasks: &mut Tasks) -> Result<&Running, Exit> {
+        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
+        let (had_cluster, is_first_run) = {
+            let identity = local.identity.lock();
+            (identity.begun().is_some(), identity.begun().is_none() && identity.run.starts == 1)
+        };
+
+        let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
+        let runs = Runs::load(world.disk.clone()).map_err(Exit::failed)?;
+        let started = self.start_consensus(cluster, me).await;
+        let (consensus, refusals) = started.map_err(Exit::failed)?;
+
+        let lease = LeaseClock::new(consensus.clone(), store.clone());
+        let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
+        let write_log = WriteLog::default();
+        let founding_format = local.identity.lock().founding_format();
+        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
+        let (queue, gatherer) = WriteQueue::new(config.memory.queue_bytes);
+        let writes = Arc::new(Writes {
+            queue,
+            consensus: consensus.clone(),
+            clocks: clocks.clone(),
+            name: config.name.clone(),
+            store: store.clone(),
+            tail_bytes: config.memory.tail_bytes as u64,
+            write_log: write_log.clone(),
+            versions: versions.clone(),
+            health: health.clone(),
+            metrics: metrics.clone(),
+        });
+
+        let (reads, confirmer) =
+            ClusterReads::new(consensus.clone(), lease.clone(), self.shared.had_clean_shutdown);
+        self.shared.reads.join(reads.clone());
+        let leader_transfer =
+            Arc::new(LeaderTransfer { consensus: consensus.clone(), writes: writes.clone() });
+        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
+        let comparer = self.compare_states(&registration, clocks, tasks);
+        tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
+        tasks.spawn(leader_transfer.clone().give_way(health.clone()));
+        let (moves, planned_moves) = tokio::sync::mpsc::channel(1);
+        tasks.spawn(leader_transfer.clone().make_moves(planned_moves));
+        tasks.spawn(gatherer.run(writes.clone()));
+        tasks.spawn(confirmer);
+
+        let leases = Leases {
+            clock: lease.clone(),
+            store: store.clone(),
+            writes: writes.clone(),
+            health: health.clone(),
+            consensus: consensus.clone(),
+            requests: self.shared.requests.clone(),
+        };
+        tasks.spawn(leases.look_after());
+
+        // These are the tasks that send to members without being asked.
+        tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
+        tasks.spawn(registration.after_check(election::drive(consensus.clone(), metrics.clone(), moves)));
+
+        tasks.spawn(consensus.clone().watch_large_packets());
+        tasks.spawn(consensus.clone().purge_after_snapshots());
+        tasks.spawn(event_log::run(consensus.clone()));
+        tasks.spawn(write_log.tell(consensus.clone()));
+        // They work for clients.
+        for hub in [&self.shared.watching, &self.shared.contenders] {
+            let feeding = feed_watchers(hub.clone(), consensus.clone(), health.clone());
+            tasks.0.spawn_on(feeding, &world.threads.next_serving());
+        }
+        tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
+        tasks.spawn(reads.clone().recover());
+        self.measure_health(registration.clone(), had_cluster, tasks);
+
+        let members = Arc::new(Members {
+            local: local.clone(),
+            consensus: consensus.clone(),
+            leader_transfer: leader_transfer.clone(),
+            health: health.clone(),
+            versions,
+            metrics: metrics.clone(),
+            requests: self.shared.requests.clone(),
+            changing: tokio::sync::Mutex::default(),
+        });
+        tasks.spawn(members.clone().look_after());
+        self.limit_space(consensus.clone(), writes.clone(), lease, tasks);
+        tasks.spawn(watch_refusals(registration.clone(), refusals));
+        if let Some(tls) = world.security.tls.clone() {
+            let pool = consensus.pool().clone();
+            tasks.spawn(tls.keep_renewing(async move || pool.renew_connections()));
+        }
+
+        let running = Running { consensus, writes, reads, leader_transfer, members, registration, comparer };
+        // A node joins a cluster only once.
+        Ok(self.shared.running.get_or_init(|| Arc::new(running)))
+    }
+
+    async fn start_consensus(
+        &self,
+        cluster: ClusterId,
+        me: MemberId,
+    ) -> io::Result<(Consensus, UnboundedReceiver<PeerRefusal>)> {
+        let Shared { config, world, metrics, local, log, store, faults, .. } = &*self.shared;
+        let identity = local.identity.lock().clone();
+        let options = Options {
+            cluster,
+            me,
+            run: identity.run,
+            ancestors: identity.ancestors().to_vec(),
+            // A repaired table may be newer than the vote.
+            first_term: log
+                .vote()
+                .map_or(0, |vote| vote.term)
+                .max(store.applied().last.map_or(0, |last| last.term)),
+            url: config.own_url(),
+            client_urls: config.listeners.client_urls.clone(),
+            name: config.name.clone(),
+            timing: local.timing(),
+            fixed_urls: config.fixed_peers.clone(),
+            policy: config.election,
+            priority: config.leader_priority,
+            moves_by_distance: config.leader_placement,
+            early_election: config.early_election,
+            snapshot_every: config.snapshot_every_entries,
+            log_keep: config.log_keep_entries,
+            newest_format: config.newest_format,
+        };
+        let addresses = addresses::load(world.disk.as_ref())?;
+        let (log, store, faults) = (log.clone(), store.clone(), faults.clone());
+        Consensus::start(options, world, log, store, faults, addresses, metrics.clone()).await
+    }
+
+    /// Compares this node's state with the other members' states.
+    fn compare_states(
+        &self,
+        registration: &Registration,
+        clocks: Clocks,
+        tasks: &mut Tasks,
+    ) -> Arc<StateComparer> {
+        let consensus = registration.consensus.clone();
+        let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
+        if let Some(alarm) = health.alarm() {
+            tracing::error!("ALARM, from before the start: {alarm}");
+            consensus.set_condition(Condition::StateDiffers, true);
+        }
+        let (local, health, metrics) = (local.clone(), health.clone(), metrics.clone());
+        let (workers, checks) = (world.workers.clone(), Checks::new(config.hash_check_interval));
+        let comparer = StateComparer {
+            local,
+            consensus,
+            store: store.clone(),
+            clocks,
+            health,
+            metrics,
+            workers,
+            checks,
+        };
+        let comparer = Arc::new(comparer);
+        if !config.hash_check_interval.is_zero() {
+            tasks.spawn(registration.after_check(comparer.clone().compare(store.follow_marks())));
+        }
+        tasks.spawn(comparer.clone().propose_marks());
+        tasks.spawn(comparer.clone().watch_committed());
+        comparer
+    }
+
+    /// Registers this start with the other members, and finds members that have moved.
+    fn register(
+        &self,
+        consensus: Consensus,
+        versions: Arc<Versions>,
+        runs: Runs,
+        is_first_run: bool,
+        tasks: &mut Tasks,
+    ) -> Arc<Registration> {
+        let Shared { local, log, store, health, .. } = &*self.shared;
+        let (local, log, store, health) = (local.clone(), log.clone(), store.clone(), health.clone());
+        let (unnamed, copy_let_in, progress) =
+            (Mutex::default(), Arc::default(), Progress::new(is_first_run, &log));
+        consensus.addresses().set_client_urls(runs.client_urls());
+        let locator = Arc::new(Locator { local: local.clone(), consensus: consensus.clone(), unnamed });
+        let looking = locator.clone().look_for_silent();
+        let start = Registration {
+            local,
+            consensus,
+            locator,
+            log,
+            store,
+            runs,
+            versions,
+            health,
+            progress,
+            copy_let_in,
+        };
+        let registration = Arc::new(start);
+        tasks.spawn(registration.clone().keep_registering());
+        tasks.spawn(looking);
+        registration
+    }
+
+    fn measure_health(&self, registration: Arc<Registration>, had_cluster: bool, tasks: &mut Tasks) {
+        let Shared { config, world, metrics, health, watching, vitals, .. } = &*self.shared;
+        // A restored directory has a cluster, but has never been started.
+        if had_cluster && !self.shared.had_clean_shutdown && self.shared.local.identity.lock().run.starts > 1
+        {
+            vitals.incidents.note_crash();
+        }
+        let (consensus, delay) = (registration.consensus.clone(), config.replication_delay);
+        let applying = applying::watch(consensus, health.clone(), watching.clone(), delay);
+        tasks.0.spawn_on(applying.boxed(), &world.threads.next_serving());
+        tasks.spawn(vitals.clone().watch_core());
+        let measuring = vitals.clone().keep_measuring(registration, metrics.clone());
+        tasks.0.spawn_on(measuring.boxed(), &world.threads.next_serving());
+    }
+
+    /// Limits the log and the history.
+    fn limit_space(&self, consensus: Consensus, writes: Arc<Writes>, lease: LeaseClock, tasks: &mut Tasks) {
+        let Shared { config, world, log, store, health, .. } = &*self.shared;
+        let (config, disk, health) = (config.clone(), world.disk.clone(), health.clone());
+        let (log, store) = (log.clone(), store.clone());
+        let space = Arc::new(DiskSpace { config, disk, log, store, consensus, health });
+        tasks.spawn(compaction::compact(space.clone(), writes, lease));
+        tasks.spawn(space.clone().limit_log());
+        tasks.spawn(space.clone().watch_space());
+        tasks.spawn(space.watch_stalls());
+    }
+}
+
+async fn feed_watchers(watching: watch::Hub, consensus: Consensus, health: Arc<Health>) {
+    watching.feed(consensus.watch_applied(), || !health.is_in_alarm()).await;
+}

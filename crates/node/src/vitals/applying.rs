@@ -1,0 +1,99 @@
+//! Notices that this node has stopped applying what the cluster commits.
+//!
+//! Heartbeats are small and have their own connection, so they may arrive while entries do not. Such a follower knows
+//! its leader and looks healthy, but its local reads get older and its watches stay silent. Heartbeats also carry the
+//! commit index, so the follower can tell: it then becomes unready and ends its watches, and clients move on.
+//!
+//! Lag alone never counts, because a node under load is always a little behind. For example, a node that is 10,000
+//! entries behind and applies any of them stays ready, but one that lacks a single entry for five seconds does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::health::Health;
+use crate::watch::Hub;
+use bellwether_base::types::LogIndex;
+use bellwether_raft::Consensus;
+
+const LOOK: Duration = Duration::from_millis(500);
+/// The default timeout of a request. A broken stream of entries is replaced in less than half of that.
+const WITHOUT_ENTRIES: Duration = Duration::from_secs(5);
+/// A node that has the entries may be applying a large one, and then all others do so at the same time.
+const WITH_ENTRIES: Duration = Duration::from_secs(10);
+
+pub const STOPPED: &str =
+    "this node has stopped applying the entries that the cluster commits, so its data is stale";
+
+#[derive(Default)]
+struct Progress {
+    applied: LogIndex,
+    /// The commit index at the last look.
+    committed: LogIndex,
+    /// Counted in looks, so that a pause of this process does not count.
+    idle: Duration,
+    has_stopped: bool,
+}
+
+impl Progress {
+    /// Returns whether the node counts as stopped. It recovers only by catching up, so that a trickle cannot make it flap.
+    fn look(&mut self, applied: LogIndex, committed: LogIndex, patience: Duration) -> bool {
+        let is_behind = applied < std::mem::replace(&mut self.committed, committed);
+        let has_moved = std::mem::replace(&mut self.applied, applied) != applied;
+        self.idle = if is_behind && !has_moved { self.idle + LOOK } else { Duration::ZERO };
+        self.has_stopped = is_behind && (self.has_stopped || self.idle >= patience);
+        self.has_stopped
+    }
+}
+
+/// Runs until the node stops. `delay` is the one that the settings add to replication on purpose.
+pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, delay: Duration) {
+    let mut progress = Progress::default();
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let view = consensus.view();
+        let applied = view.applied.unwrap_or(0);
+        let has_entries = view.committed.is_some_and(|committed| committed > applied);
+        let committed = consensus.announced_commit().max(view.committed.unwrap_or(0));
+        let patience =
+            consensus.timing().allow(if has_entries { WITH_ENTRIES } else { WITHOUT_ENTRIES }, 10) + delay;
+
+        // A node without a leader is not ready anyway, and clients of etcd choose whether their watches end then.
+        let committed = if view.leader.is_some() || progress.has_stopped { committed } else { applied };
+        let has_stopped = progress.look(applied, committed, patience);
+        if health.set_stopped_applying(has_stopped) == has_stopped {
+            continue;
+        }
+        watching.suspend(has_stopped);
+        match has_stopped {
+            // A snapshot has lines of its own, and is no fault.
+            true if consensus.receiving().is_some() => {}
+            true => {
+                tracing::error!(applied, committed, "{STOPPED}. Check its disk and its link to the leader")
+            }
+            false => tracing::info!(applied, "this node has caught up with the leader"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict after each look at these indexes.
+    fn verdicts(looks: &[(LogIndex, LogIndex)]) -> Vec<bool> {
+        let mut progress = Progress::default();
+        looks.iter().map(|(applied, committed)| progress.look(*applied, *committed, 2 * LOOK)).collect()
+    }
+
+    #[test]
+    fn lag_and_idleness_do_not_count() {
+        assert_eq!(verdicts(&[(1, 900), (2, 2000), (3, 5000), (4, 9000)]), [false; 4]);
+        assert_eq!(verdicts(&[(7, 7), (7, 7), (7, 7), (7, 7)]), [false; 4]);
+    }
+
+    #[test]
+    fn a_stopped_node_recovers_only_by_catching_up() {
+        let looks = [(7, 8), (7, 9), (7, 20), (8, 30), (29, 40), (45, 50)];
+        assert_eq!(verdicts(&looks), [false, false, true, true, true, false]);
+    }
+}

@@ -1,0 +1,148 @@
+//! Measures this node's health, for the facts that `bellwether_doctor` judges.
+//!
+//! Each part answers one question, over its own span of time:
+//!
+//! - `probe`: can the cluster commit and confirm a read *now*?
+//! - `applying`: does this node still get what the cluster commits? Only this part changes what the node does.
+//! - `outcomes`: what did clients get?
+//! - `recent`: what were the usual latencies of the last ten seconds?
+//! - `episodes`: which rare events of the last five minutes would those medians hide?
+//! - `incidents`: which crashes and elections were there in the last ten minutes, even before a restart?
+//! - `series`: how did the last hour look, for the charts of the web console?
+
+pub mod applying;
+mod episodes;
+mod incidents;
+mod outcomes;
+mod probe;
+mod recent;
+mod series;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::membership::register::Registration;
+use bellwether_base::env::fenced_disk::FencedDisk;
+use bellwether_base::env::{Workers, World, process};
+use bellwether_base::metrics::Metrics;
+use bellwether_base::types::{MemberId, Term};
+use bellwether_raft::Consensus;
+
+use self::episodes::EpisodeLog;
+use self::incidents::Incidents;
+use self::outcomes::Outcomes;
+use self::probe::Prober;
+use self::recent::{Recent, Sample};
+use self::series::Series;
+
+pub use self::series::{POINT_SPAN, Point};
+
+/// A disk or a thread that takes this long has stalled: it is longer than the default election timeout.
+const STALL: Duration = Duration::from_millis(500);
+const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
+
+pub struct Vitals {
+    pub recent: Recent,
+    pub outcomes: Outcomes,
+    pub incidents: Incidents,
+    pub series: Series,
+    pub prober: Prober,
+    pub fsync_stalls: EpisodeLog,
+    pub pauses: EpisodeLog,
+    pub disk: Arc<FencedDisk>,
+    /// For each member, the number of its last known start, and the times of those that this node has seen.
+    starts: Mutex<BTreeMap<MemberId, (u64, EpisodeLog)>>,
+    /// A simulated node must not look at the real machine.
+    is_real: bool,
+}
+
+impl Vitals {
+    pub fn new(world: &World, disk: Arc<FencedDisk>) -> Self {
+        Self {
+            recent: Recent::default(),
+            outcomes: Outcomes::default(),
+            incidents: Incidents::load(world),
+            series: Series::default(),
+            prober: Prober::default(),
+            fsync_stalls: EpisodeLog::default(),
+            pauses: EpisodeLog::default(),
+            disk,
+            starts: Mutex::default(),
+            is_real: matches!(world.workers, Workers::Threads),
+        }
+    }
+
+    /// The number of times that a member has started again in the last 30 seconds.
+    pub fn restarts_of(&self, member: MemberId) -> u64 {
+        let starts = self.starts.lock();
+        starts.get(&member).and_then(|(_, seen)| seen.summary()).map_or(0, |seen| seen.recent)
+    }
+
+    /// Must run on the core.
+    pub async fn watch_core(self: Arc<Self>) {
+        loop {
+            let delay = self.recent.core.measure().await;
+            if delay >= STALL {
+                self.pauses.note(delay);
+            }
+        }
+    }
+
+    /// Must run on a serving thread, which stands for all of them.
+    pub async fn keep_measuring(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
+        let Registration { consensus, log, store, runs, .. } = &*registration;
+        let (mut awake_since, mut stall, mut led_term) = (Instant::now(), Duration::ZERO, None);
+        loop {
+            let sample = self.sample(consensus, &metrics);
+            self.series.note(&sample, &self.outcomes, || {
+                (store.stats(), self.is_real.then(process::resident_bytes).flatten())
+            });
+            self.recent.add(sample);
+            runs.all().into_iter().for_each(|(member, last)| self.note_start(member, last.run.starts));
+
+            let next = Instant::now() + SAMPLE_PAUSE;
+            while Instant::now() < next {
+                // While the whole process is paused, every write seems to stall.
+                if self.recent.serving.measure().await >= STALL / 2 {
+                    awake_since = Instant::now();
+                }
+                let before = std::mem::replace(&mut stall, log.stalled_for().min(awake_since.elapsed()));
+                if stall < before && before >= STALL {
+                    self.fsync_stalls.note(before);
+                }
+                self.note_election(consensus, &mut led_term);
+            }
+        }
+    }
+
+    fn sample(&self, consensus: &Consensus, metrics: &Metrics) -> Sample {
+        let machine = self.is_real.then(|| (process::cpu_limit(), process::tcp_segments()));
+        let (cpu_limit, segments) = machine.unwrap_or_default();
+        Sample { cpu_limit, segments, ..self.recent.sample(consensus, metrics, &self.outcomes) }
+    }
+
+    fn note_start(&self, member: MemberId, number: u64) {
+        let mut starts = self.starts.lock();
+        let (known, seen) = starts.entry(member).or_insert_with(|| (number, EpisodeLog::default()));
+        // After its own start, this node first learns of the starts that it has missed.
+        if std::mem::replace(known, number) < number && self.recent.covers(2 * SAMPLE_PAUSE) {
+            seen.note(Duration::ZERO);
+        }
+    }
+
+    /// `led_term` is the last term in which this run has known a leader.
+    fn note_election(&self, consensus: &Consensus, led_term: &mut Option<Term>) {
+        let summary = consensus.summary();
+        let before = summary.leader.and_then(|_| led_term.replace(summary.term));
+        let is_accident =
+            before.is_some_and(|before| before < summary.term && !consensus.was_handed_over(before));
+        // Only voters hear of a transfer.
+        if is_accident && consensus.view().member(consensus.me()).is_some_and(|me| me.voter) {
+            self.incidents.note_election(summary.term);
+        }
+    }
+}

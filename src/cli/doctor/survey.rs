@@ -1,0 +1,162 @@
+//! Collects the facts of all members for `bellwether doctor`, from nodes of any version.
+
+use std::time::Duration;
+
+use bellwether_client::{Client, Error};
+use bellwether_doctor::{Facts, Survey, Unanswered, diagnose};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use http::Method;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::cli::Failure;
+
+/// The time for the facts of all members from one node, even if some of them hang.
+const GATHER_PATIENCE: Duration = Duration::from_millis(9500);
+/// The time for one node's own facts, with its probe.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// The time that the other endpoints have after the first one has answered for all members that it reaches.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// Asks the endpoints, which gather the facts of the other members. A member that none of them reaches is then asked
+/// at its own address, because it may be on the other side of a partition.
+pub async fn collect(client: &Client) -> Result<Survey, Failure> {
+    let (mut survey, mut refusal) = (Survey { probed: true, ..Survey::default() }, None);
+    let mut members = Vec::new();
+    for (url, answer) in ask_endpoints(client).await {
+        match answer {
+            Ok((answer, named)) => {
+                members.extend(named);
+                survey.facts.extend(answer.facts);
+                survey.outdated.extend(answer.outdated);
+                survey.unanswered.extend(answer.unanswered);
+            }
+            Err(error) => note_failure(&mut survey, &mut refusal, url, error),
+        }
+    }
+
+    let has_reported =
+        |survey: &Survey, name: &String| survey.facts.iter().any(|facts| facts.node_id == *name);
+    members.retain(|(name, url)| !has_reported(&survey, name) && !client.endpoints().contains(url));
+    members.sort();
+    members.dedup();
+    let cluster = survey.facts.iter().find_map(|facts| facts.cluster_id.clone());
+    for ((name, url), answer) in
+        members.iter().zip(join_all(members.iter().map(|(_, url)| ask_alone(client, url))).await)
+    {
+        match answer {
+            Ok((answer, _)) => {
+                // Behind a tunnel, the advertised address may lead to another cluster on this machine.
+                let is_ours = |facts: &Facts| {
+                    cluster.is_none() || facts.cluster_id.is_none() || facts.cluster_id == cluster
+                };
+                survey.facts.extend(
+                    answer.facts.into_iter().filter(|facts| facts.node_id == *name && is_ours(facts)),
+                );
+                survey.outdated.extend(answer.outdated);
+            }
+            Err(error) => note_failure(&mut survey, &mut refusal, url.clone(), error),
+        }
+    }
+
+    let mut outdated = std::mem::take(&mut survey.outdated);
+    outdated.retain(|name| !has_reported(&survey, name));
+    outdated.sort();
+    outdated.dedup();
+    survey.outdated = outdated;
+    // Even without any answer, an expired certificate is a finding.
+    if survey.facts.is_empty() && survey.outdated.is_empty() && diagnose(&survey, &[]).findings.is_empty() {
+        let why = survey.unanswered.iter().map(|it| it.why.as_str()).collect::<Vec<_>>().join("; ");
+        return Err(refusal.unwrap_or(Error::Unreachable { why }).into());
+    }
+    Ok(survey)
+}
+
+/// The client's own failure to reach a URL replaces that of a node.
+fn note_failure(survey: &mut Survey, refusal: &mut Option<Error>, url: String, error: Error) {
+    let why = match error {
+        Error::Unreachable { why } => why,
+        error => {
+            let why = error.to_string();
+            refusal.get_or_insert(error);
+            why
+        }
+    };
+    survey.unanswered.retain(|other| other.url != url);
+    survey.unanswered.push(Unanswered { url, why });
+}
+
+/// What one node has sent, and the names and URLs of the members that it knows.
+type Answer = Result<(Survey, Vec<(String, String)>), Error>;
+
+/// The answers in the order of the endpoints. A paused node delays them only by [`GRACE`].
+async fn ask_endpoints(client: &Client) -> Vec<(String, Answer)> {
+    let late = |url: &String| {
+        (url.clone(), Err(Error::Unreachable { why: format!("{url} did not answer in time") }))
+    };
+    let mut answers: Vec<(String, Answer)> = client.endpoints().iter().map(late).collect();
+    let numbered = async |(place, url): (usize, &String)| (place, ask_for_all(client, url).await);
+    let mut asking: FuturesUnordered<_> =
+        client.endpoints().iter().enumerate().map(|it| numbered(it)).collect();
+
+    let mut deadline = Instant::now() + GATHER_PATIENCE;
+    while let Ok(Some((place, answer))) = timeout_at(deadline, asking.next()).await {
+        if answer.is_ok() {
+            deadline = deadline.min(Instant::now() + GRACE);
+        }
+        answers[place].1 = answer;
+    }
+    answers
+}
+
+async fn ask_for_all(client: &Client, url: &str) -> Answer {
+    match get(client, url, "/v1/diagnosis?probe=true").await? {
+        Some(survey) => Ok(with_members(survey)),
+        None => ask_alone(client, url).await,
+    }
+}
+
+/// Asks a node for its own facts, in the newest way that its version knows.
+async fn ask_alone(client: &Client, url: &str) -> Answer {
+    let asking = async {
+        for path in ["/v1/facts?probe=true", "/v1/facts"] {
+            if let Some(facts) = get(client, url, path).await? {
+                return Ok(with_members(Survey { facts: vec![facts], ..Survey::default() }));
+            }
+        }
+        let node = client.of([url])?;
+        let status = node.status_of(&node.endpoints()[0]).await?;
+        let members = status.members.into_iter().map(|member| (member.node_id, member.url));
+        Ok((Survey { outdated: vec![status.node_id], ..Survey::default() }, members.collect()))
+    };
+    let late = |_| Error::Unreachable { why: format!("{url} did not answer within {PATIENCE:?}") };
+    timeout(PATIENCE, asking).await.map_err(late)?
+}
+
+fn with_members(survey: Survey) -> (Survey, Vec<(String, String)>) {
+    let members = survey.facts.iter().flat_map(|facts| &facts.members);
+    let members = members.map(|member| (member.node_id.clone(), member.url.clone())).collect();
+    (survey, members)
+}
+
+/// `None` if the node's version does not have this route or parameter.
+async fn get<T: DeserializeOwned>(client: &Client, url: &str, path: &str) -> Result<Option<T>, Error> {
+    let node = client.of([url])?;
+    match node.exchange(&node.endpoints()[0], Method::GET, path, String::new()).await? {
+        (200, text) => serde_json::from_str(&text)
+            .map_err(|error| Error::Server { status: 200, message: format!("unreadable facts: {error}") }),
+        (404 | 405, _) => Ok(None),
+        (400, text) if text.contains("unknown parameter") => Ok(None),
+        (status, text) => {
+            let refusal: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            let message = ["hint", "error"].iter().find_map(|field| refusal[field].as_str());
+            let message = message.unwrap_or("the node refused to answer").to_owned();
+            Err(match status {
+                401 | 403 => Error::Unauthenticated { message },
+                _ => Error::Server { status, message },
+            })
+        }
+    }
+}
