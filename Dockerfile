@@ -39,11 +39,9 @@ CMD ["etcd"]
 FROM program
 USER bellwether
 # Other containers must reach it. /secret is for what members know each other by.
-ENV BELLWETHER_DEFAULT_DATA_DIR=/data BELLWETHER_DEFAULT_LISTEN=0.0.0.0 PORT=4000
+ENV BELLWETHER_DEFAULT_DATA_DIR=/data BELLWETHER_DEFAULT_LISTEN=:: PORT=4000
 VOLUME /data
 EXPOSE 4000
-# Healthy: the node is ready to serve (/readyz).
-HEALTHCHECK --interval=5s --timeout=3s --start-period=15s \
-    CMD bellwether status --ready --endpoint "http://127.0.0.1:${PORT}"
+HEALTHCHECK --interval=5s --timeout=3s --start-period=15s CMD ["bellwether", "healthcheck"]
 ENTRYPOINT ["bellwether"]
 CMD ["serve"]

@@ -22,6 +22,14 @@ use bellwether_base::types::Ack;
 const DEFAULT_ENDPOINTS: &str =
     "http://127.0.0.1:4001,http://127.0.0.1:4002,http://127.0.0.1:4003,http://127.0.0.1:4000";
 
+/// In the container of a node, one of the usual ports may serve only health checks and metrics.
+fn default_endpoints() -> String {
+    let probes = std::env::var("BELLWETHER_LISTEN_METRICS_URLS").unwrap_or_default();
+    let port = |url: &str| url.trim().trim_end_matches('/').rsplit(':').next().map(str::to_owned);
+    let serves_clients = |url: &&str| probes.split(',').all(|probe| port(probe) != port(url));
+    DEFAULT_ENDPOINTS.split(',').filter(serves_clients).collect::<Vec<_>>().join(",")
+}
+
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Endpoints {
     /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
@@ -101,12 +109,12 @@ impl Endpoints {
     }
 
     pub fn access(&self) -> Result<Access, Failure> {
-        self.identity.access(self.endpoint.as_deref(), DEFAULT_ENDPOINTS)
+        self.identity.access(self.endpoint.as_deref(), &default_endpoints())
     }
 
     /// The URLs of the nodes. Asks for no password.
     pub fn urls(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.identity.nodes(self.endpoint.as_deref(), DEFAULT_ENDPOINTS)?.0)
+        Ok(self.identity.nodes(self.endpoint.as_deref(), &default_endpoints())?.0)
     }
 }
 

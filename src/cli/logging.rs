@@ -17,6 +17,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 
+use bellwether_base::env::log_queue;
 use bellwether_node::config::LogSettings;
 
 /// Libraries that log a lot, each with its highest level unless `LOG_LEVEL` names the library.
@@ -32,17 +33,18 @@ const QUIET: [(&str, LevelFilter); 5] = [
     ("tower", LevelFilter::WARN),
 ];
 
-/// Installs the log of this process. `settings` must be valid.
-pub fn init(settings: &LogSettings, node: &str) {
+/// Installs the log of this process. `settings` must be valid. Before the process ends, it must call
+/// [`log_queue::finish`].
+pub fn init(settings: &LogSettings, node: &str) -> std::io::Result<()> {
+    log_queue::start()?;
     let colours = std::io::stderr().is_terminal()
         && anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
     let format = format::NodeFormat::new(settings, node, colours);
     let layer = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(|| log_queue::LogQueue)
         .with_ansi(colours)
         .event_format(format)
-        // A closed pipe must not end the node: the message about the failed write would go to the same pipe,
-        // and panic.
+        // Its own messages would go directly to standard error, which may block or be closed.
         .log_internal_errors(false);
     let filter = filter(&settings.log_level);
     let highest = highest_level(&filter);
@@ -51,6 +53,7 @@ pub fn init(settings: &LogSettings, node: &str) {
     let subscriber = tracing_subscriber::registry().with(filter.with_max_level_hint(highest)).with(layer);
     // Only a second call can fail, and then the log of the first call serves as well.
     let _ = tracing::subscriber::set_global_default(subscriber);
+    Ok(())
 }
 
 /// The current time, as at the beginning of a log line.

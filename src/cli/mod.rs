@@ -27,6 +27,7 @@ mod export;
 mod failure;
 mod formats;
 mod get;
+mod healthcheck;
 mod history;
 mod import;
 mod incr;
@@ -171,6 +172,8 @@ enum Command {
     Serve(serve::Serve),
     /// Run one node with the flags and variables of etcd
     Etcd(etcd::Etcd),
+    /// Succeed if the node on this machine serves reads, whatever the other members do
+    Healthcheck(healthcheck::Healthcheck),
     /// Print a shell completion script
     Completions(man::Completions),
     /// Write the manual pages
@@ -229,6 +232,7 @@ impl Cli {
             Command::Bench(bench) => bench.run(),
             Command::Serve(serve) => serve.run(),
             Command::Etcd(etcd) => etcd.run(),
+            Command::Healthcheck(healthcheck) => healthcheck.run(),
             Command::Completions(completions) => completions.run(),
             Command::Man(man) => man.run(),
             Command::Docs(docs) => docs.run(),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{Exit, Failure, dry_run, endpoints, etcd, logging, output, settings};
+use bellwether_base::env::log_queue;
 use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, ElectionPolicy};
 use bellwether_node::config::{Config, WrittenSettings};
 use bellwether_server::serve::OnlyDirectoryLost;
@@ -60,7 +61,8 @@ impl Serve {
             return dry_run::describe(&config);
         }
         config.supervisor = self.control;
-        logging::init(&given.log, config.name.as_str());
+        logging::init(&given.log, config.name.as_str())
+            .map_err(|error| Failure::error(format!("cannot start the thread that writes the log: {error}")))?;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
@@ -69,11 +71,21 @@ impl Serve {
         }
         if let Some(peer) = unreachable_for(&config) {
             tracing::warn!(
-                "This node listens on {} only, so {peer} can't reach it. Set CLUSTER_SECRET_FILE on all nodes, or LISTEN to 0.0.0.0",
+                "This node listens on {} only, so {peer} can't reach it. Set CLUSTER_SECRET_FILE on all nodes, or LISTEN to ::",
                 config.listen
             );
         }
-        if self.exit_with_stdin {
+
+        // Nobody may be reading standard error, so even the reason for the end must not block.
+        let failure = serve(config, self.exit_with_stdin).err();
+        let exit = failure.as_ref().map(Failure::exit);
+        log_queue::finish(move || drop(failure.map(|failure| failure.report())));
+        exit.map_or(Ok(()), |exit| Err(Failure::passed(exit as u8)))
+    }
+}
+
+fn serve(config: Config, exit_with_stdin: bool) -> Result<(), Failure> {
+        if exit_with_stdin {
             watch_stdin()?;
         }
         // The runtime of the core. `bellwether_server::serve` starts the serving threads (`bellwether_base::env::threads`).
@@ -87,7 +99,6 @@ impl Serve {
             let exit = if error.is::<OnlyDirectoryLost>() { Exit::DirectoryLost } else { Exit::Error };
             Failure::new(exit, format!("{error:#}"))
         })
-    }
 }
 
 /// Returns a peer on another machine, if this node accepts connections from its own machine only.

@@ -13,6 +13,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use bellwether_base::env::disk::sync_all;
 use bellwether_base::env::platform;
 use rustix::fs::Access;
 use tempfile::NamedTempFile;
@@ -124,7 +125,7 @@ impl Target {
             Self::Stream(_) => return Ok(()),
         };
 
-        file.as_file().sync_all()?;
+        sync_all(file.as_file())?;
         if let Err(refused) = file.persist(&path) {
             // The file is a mount point, or belongs to somebody else in a directory such as /tmp.
             let old = File::options().write(true).open(&path).map_err(|_| refused.error)?;
@@ -151,7 +152,7 @@ fn overwrite(mut old: &File, mut new: &File) -> io::Result<()> {
     new.rewind()?;
     io::copy(&mut new.take(shared), &mut old)?;
     old.set_len(length)?;
-    old.sync_all()
+    sync_all(old)
 }
 
 /// The number of the open file that the path names, such as 1 for `/dev/stdout`, `/dev/fd/1` and links to them.
@@ -184,7 +185,7 @@ pub fn is_writable(dir: &Path) -> bool {
 /// Makes the name of a file durable.
 pub fn sync_directory_of(path: &Path) {
     // Some file systems cannot sync a directory. They keep names in another way.
-    let _ = File::open(directory_of(path)).and_then(|dir| dir.sync_all());
+    let _ = File::open(directory_of(path)).and_then(|dir| sync_all(&dir));
 }
 
 /// A file without a directory in its path is in the current one.

@@ -8,6 +8,7 @@
 
 mod listen;
 mod memory;
+mod pod;
 mod settings;
 mod sources;
 mod tls;
@@ -26,6 +27,7 @@ pub use bellwether_base::env::jwt::JwtConfig;
 pub use bellwether_base::env::tls::{Certificates, TlsConfig, TlsVersion};
 pub use listen::{ListenAddress, ListenSettings, ListenUrl, Listeners};
 pub use memory::Memory;
+pub use pod::Pod;
 pub use settings::{LogSettings, Settings};
 pub use sources::{Source, WrittenSettings};
 pub use tls::TlsSettings;
@@ -72,6 +74,8 @@ pub struct Config {
     pub fixed_peers: BTreeMap<MemberName, String>,
     /// `JOIN`: true if the peers belong to a running cluster that this node must join.
     pub joins: bool,
+    /// `FOLLOW_STATEFUL_SET`: this node's place in its set. The server then fills in `peers` at each start.
+    pub pod: Option<Pod>,
     /// `AUTOPILOT`
     pub autopilot: bool,
     /// `MAX_LEARNERS`. `None` means no limit.
@@ -161,6 +165,11 @@ impl Config {
         !self.listeners.client_urls.is_empty()
     }
 
+    /// Whether this node may become a member under a name that the cluster does not know yet.
+    pub(crate) fn may_be_new(&self) -> bool {
+        self.joins || self.pod.is_some()
+    }
+
     /// The URL of a node, in the form that all members use, and clients, too, unless they have their own.
     pub fn url(&self, host: &str, port: impl std::fmt::Display) -> String {
         let tls = if self.separates_clients() { &self.tls.members } else { &self.tls.clients };
@@ -171,10 +180,11 @@ impl Config {
     /// The address of this node, as far as its settings tell.
     pub fn own_url(&self) -> String {
         let host = match self.listen.as_str() {
-            "0.0.0.0" | "::" => "127.0.0.1",
-            host => host,
+            "0.0.0.0" | "::" => "127.0.0.1".to_owned(),
+            host if host.contains(':') => format!("[{host}]"),
+            host => host.to_owned(),
         };
-        self.advertise_url.clone().unwrap_or_else(|| self.url(host, self.port))
+        self.advertise_url.clone().unwrap_or_else(|| self.url(&host, self.port))
     }
 }
 

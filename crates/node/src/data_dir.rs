@@ -121,6 +121,23 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
     disk.sync_dir("")
 }
 
+/// Moves the files of a node into the subdirectory `place`. The identity goes last, so that the next start finishes
+/// what a crash has interrupted.
+pub fn move_into(disk: &dyn Disk, place: &str) -> io::Result<()> {
+    let is_state = |name: &String| name.starts_with("state.") || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&&name[..]);
+    let in_log = disk.list(LOG)?.into_iter().map(|name| format!("{LOG}/{name}"));
+    let files: Vec<String> = disk.list("")?.into_iter().filter(is_state).chain(in_log).collect();
+
+    // A disk makes directories only for a new file.
+    let placeholder = format!("{place}/{LOG}/new");
+    disk.open(&placeholder, true).and_then(|_| disk.remove(&placeholder))?;
+    files.iter().try_for_each(|file| disk.rename(file, &format!("{place}/{file}")))?;
+    [&format!("{place}/{LOG}"), place, LOG, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
+
+    disk.rename(IDENTITY.path, &format!("{place}/{}", IDENTITY.path))?;
+    disk.sync_dir(place).and_then(|()| disk.sync_dir(""))
+}
+
 /// `format` returns the format of a message, which must not be newer than [`FORMAT`].
 fn load<M: Message + Default>(
     disk: &dyn Disk,

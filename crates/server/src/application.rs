@@ -7,6 +7,7 @@ use axum::body::Body;
 use futures::future::Either;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use http::{Request, Response};
+use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use crate::protocols::{Protocols, while_opening};
@@ -56,7 +57,8 @@ async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Respons
 }
 
 /// The application of all addresses for clients or members. Its services exist once the node has read its data.
-pub struct Everything(pub Arc<OnceLock<Services>>);
+/// The token dismisses the clients.
+pub struct Everything(pub Arc<OnceLock<Services>>, pub CancellationToken);
 
 /// The way that a client's request takes.
 enum Destination {
@@ -116,6 +118,10 @@ impl Application for Everything {
 
     fn life(&self, path: &str) -> Life {
         routes::life(path)
+    }
+
+    fn dismissal(&self) -> Option<&CancellationToken> {
+        Some(&self.1)
     }
 
     fn has_socket(&self, path: &str) -> bool {

@@ -7,7 +7,10 @@
 //! The ports open first ([`Ports`]), and then the node reads its data. With a large store that takes minutes,
 //! in which health checks are answered already: a supervisor must not take the node for a dead one.
 
+mod check;
 mod credentials;
+mod stateful_set;
+mod systemd;
 
 use std::future::{Future, pending};
 use std::io;
@@ -21,6 +24,7 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::application::{Everything, Probes, Services};
@@ -34,7 +38,9 @@ use bellwether_etcd::takeover::take_over;
 use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
 use bellwether_node::{Exit, Node};
 
+pub use self::check::check_host;
 pub use self::credentials::check_files;
+use self::systemd::Notifier;
 
 /// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
 /// each opened twice), the table, a snapshot, connections to peers, and room for more segments.
@@ -43,6 +49,8 @@ const FILES_KEPT: usize = 256;
 const MIN_CONNECTIONS: usize = 16;
 /// The time that a stopping node without a leader, or with a damaged table, gives the requests that it can still answer.
 const LAST_REPLIES: Duration = Duration::from_millis(500);
+/// The time in which clients finish their requests, before a node that leaves its cluster refuses writes.
+const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
 /// Runs the server until SIGTERM or SIGINT, then drains it. The future is boxed for the same reason as that of
 /// [`Node::run`].
@@ -62,7 +70,7 @@ pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
                 _ = interrupt.recv() => {}
             }
         };
-        run_in(config, world, stop).await
+        run_notifying(config, world, stop, Notifier::of_process()).await
     })
 }
 
@@ -83,7 +91,11 @@ fn fit_connections(config: &mut Config) {
 }
 
 /// Runs until `stop` is ready, then drains. An error says why the node could not continue.
-pub async fn run_in(mut config: Config, world: World, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub async fn run_in(config: Config, world: World, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+    run_notifying(config, world, stop, Notifier::default()).await
+}
+
+async fn run_notifying(mut config: Config, world: World, stop: impl Future<Output = ()>, notifier: Notifier) -> anyhow::Result<()> {
     let mut stop = pin!(stop);
     // Always the same thread: it gives up the ports before it binds them again.
     let accepting = world.threads.next_serving();
@@ -91,14 +103,16 @@ pub async fn run_in(mut config: Config, world: World, stop: impl Future<Output =
         // A port that the system has chosen stays the same when the node starts again.
         let ports;
         (ports, config) = Ports::open(&config, &world, &accepting).await?;
-        introduce(&config);
         let metrics = ports.metrics.clone();
         let opening = async {
+            stateful_set::prepare(&mut config, world.disk.as_ref()).await?;
+            introduce(&config);
             take_over(&config, &world).await?;
-            Node::open_or_repair(config.clone(), world.clone(), metrics).await
+            anyhow::Ok(Node::open_or_repair(config.clone(), world.clone(), metrics).await?)
         };
         let node = tokio::select! { biased;
             node = opening => node?,
+            never = notifier.keep_extending() => never,
             // The directory is as after a crash, which every start can deal with.
             () = stop.as_mut() => {
                 tracing::info!("Stopped");
@@ -109,7 +123,7 @@ pub async fn run_in(mut config: Config, world: World, stop: impl Future<Output =
             true => OnlyDirectoryLost(format!("{error:#}")).into(),
             false => error,
         };
-        match run_once(&node, ports, &world, stop.as_mut()).await.map_err(classify)? {
+        match run_once(&node, ports, &world, stop.as_mut(), &notifier).await.map_err(classify)? {
             End::Stopped => return Ok(()),
             End::StartAfresh => node.close().await.map_err(|error| classify(error.into()))?,
         }
@@ -124,6 +138,8 @@ struct Ports {
     /// The metrics of the node, and of the server for clients and members.
     metrics: Arc<Metrics>,
     serving: AbortOnDropHandle<io::Result<()>>,
+    /// Closes the connections of clients after their current requests.
+    dismiss: CancellationToken,
     /// Closes the ports for clients and members when it is dropped.
     close: oneshot::Sender<()>,
     /// The servers of `LISTEN_METRICS_URLS`, which answer until the very end.
@@ -162,6 +178,7 @@ impl Ports {
         }
         let services = Arc::<OnceLock<Services>>::default();
         let metrics = Arc::<Metrics>::default();
+        let dismiss = CancellationToken::new();
         let (close, closed) = oneshot::channel::<()>();
         let until_closed = async {
             // The sender was dropped or has sent, which both mean that the server must close.
@@ -171,7 +188,7 @@ impl Ports {
         let reset_memory = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
         let serving = transport::serve(
             listeners,
-            Everything(services.clone()),
+            Everything(services.clone(), dismiss.clone()),
             Limits { reset_memory, ..Limits::from(&config) },
             metrics.clone(),
             threads.clone(),
@@ -193,7 +210,7 @@ impl Ports {
             );
             probed.push(AbortOnDropHandle::new(accepting.spawn(serving)));
         }
-        Ok((Self { services, metrics, serving, close, probed }, config))
+        Ok((Self { services, metrics, serving, dismiss, close, probed }, config))
     }
 }
 
@@ -267,8 +284,9 @@ async fn run_once(
     ports: Ports,
     world: &World,
     stop: impl Future<Output = ()>,
+    notifier: &Notifier,
 ) -> anyhow::Result<End> {
-    let Ports { services, metrics, serving, close, probed: _probed } = ports;
+    let Ports { services, metrics, serving, dismiss, close, probed: _probed } = ports;
     // These ports belong to this node alone, so their services are set only here.
     let _ = services.set(Services::of(node));
     let World { security, workers, .. } = world;
@@ -276,6 +294,9 @@ async fn run_once(
     let _certificates = certificates.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
     let keys = security.tokens.as_ref().map(|tokens| tokens.keys().clone().keep(workers.clone(), |_| {}));
     let _keys = keys.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
+    let spawn = |task: BoxFuture<'static, ()>| AbortOnDropHandle::new(tokio::spawn(task));
+    let _notifying = spawn(notifier.clone().until_ready(node.clone()).boxed());
+    let _scaling = spawn(stateful_set::remove_silent_surplus(node.clone()).boxed());
     let mut serving = pin!(serving.map(|ended| ended.map_err(io::Error::other).flatten()));
     let mut running = pin!(node.run());
     let end = tokio::select! { biased;
@@ -284,11 +305,21 @@ async fn run_once(
         served = &mut serving => return Err(served.err().map_or_else(|| anyhow::anyhow!("the server ended"), Into::into)),
         () = stop => {
             tracing::info!("Stopping: draining requests");
+            notifier.send("STOPPING=1");
             End::Stopped
         }
     };
     let draining = async {
+        // A node that leaves must go on answering members, but can do nothing for clients once it is removed.
+        let leaves = matches!(end, End::Stopped) && stateful_set::is_surplus(node.config()).await;
+        if leaves {
+            dismiss.cancel();
+            tokio::time::sleep(LAST_REQUESTS).await;
+        }
         node.drain().await;
+        if leaves {
+            stateful_set::leave(node).await;
+        }
         drop(close);
         tokio::select! { biased;
             served = serving => served,

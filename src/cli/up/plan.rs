@@ -264,7 +264,7 @@ fn write_shape(dir: &Path, shape: &Shape) -> Result<(), Failure> {
     let (path, new) = (dir.join("cluster.json"), dir.join("cluster.json.new"));
     let text = serde_json::json!(shape).to_string();
     std::fs::write(&new, text)
-        .and_then(|()| File::open(&new)?.sync_all())
+        .and_then(|()| bellwether_base::env::disk::sync_all(&File::open(&new)?))
         .and_then(|()| std::fs::rename(&new, &path))
         .map_err(|error| in_dir(&path, "cannot be written", &error))
 }

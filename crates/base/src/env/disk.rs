@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
 
 use super::blocks::are_blocks;
 use super::platform;
@@ -68,6 +69,29 @@ pub(super) const LOCK_FILE: &str = "LOCK";
 /// Adds the failed action and the path to an error, whose kind stays: `cannot("open", path)`.
 pub(super) fn cannot(action: &str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
+}
+
+/// Makes a file's bytes and its length durable.
+pub fn sync_data(file: &std::fs::File) -> io::Result<()> {
+    or_plain_fsync(file.sync_data(), || rustix::fs::fsync(file))
+}
+
+/// Like [`sync_data`], with all metadata. It also takes a directory.
+pub fn sync_all(file: &std::fs::File) -> io::Result<()> {
+    or_plain_fsync(file.sync_all(), || rustix::fs::fsync(file))
+}
+
+/// On macOS, Rust syncs with `F_FULLFSYNC`, which also flushes the cache of the drive, but which shares and some
+/// external disks do not have. Any other error is final, because a second sync could hide lost data.
+fn or_plain_fsync(synced: io::Result<()>, fsync: impl FnOnce() -> Result<(), Errno>) -> io::Result<()> {
+    match synced {
+        Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => Ok(fsync()?),
+        synced => synced,
+    }
+}
+
+fn is_unsupported(errno: Errno) -> bool {
+    [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOTTY].contains(&errno)
 }
 
 /// The message for a name that no longer leads to the node's file.
@@ -224,13 +248,14 @@ impl File for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         let reserved = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len);
-        reserved.map_err(io::Error::from).map_err(self.cannot("reserve space for"))?;
+        // macOS has an ENOTSUP of its own, for which Rust has no kind. The caller then writes zeros.
+        let classify = |errno| if is_unsupported(errno) { ErrorKind::Unsupported.into() } else { io::Error::from(errno) };
+        reserved.map_err(classify).map_err(self.cannot("reserve space for"))?;
         self.sync()
     }
 
     fn sync(&self) -> io::Result<()> {
-        // On macOS this is `F_FULLFSYNC`, which also flushes the cache of the drive.
-        self.file.sync_data().map_err(self.cannot("sync"))
+        sync_data(&self.file).map_err(self.cannot("sync"))
     }
 
     fn write_synced(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -286,7 +311,7 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let dir = self.root.join(dir);
-        std::fs::File::open(&dir).and_then(|open| open.sync_all()).map_err(cannot("sync", &dir))
+        std::fs::File::open(&dir).and_then(|open| sync_all(&open)).map_err(cannot("sync", &dir))
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -354,5 +379,12 @@ mod tests {
             let content = std::fs::read(&file.opened_at).expect("read");
             assert_eq!(content, [[7; BLOCK_BYTES], [0; BLOCK_BYTES]].concat());
         }
+    }
+
+    #[test]
+    fn only_a_missing_kind_of_sync_is_replaced_by_another() {
+        let after = |errno: Errno| or_plain_fsync(Err(errno.into()), || Ok(())).is_ok();
+        assert_eq!([Errno::NOTSUP, Errno::IO, Errno::NOSPC].map(after), [true, false, false]);
+        assert!(or_plain_fsync(Err(Errno::NOTSUP.into()), || Err(Errno::IO)).is_err());
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps a slow DNS server from delaying connections between members.
+//! Keeps a slow or failing DNS server from delaying connections between members.
 //!
 //! A resolver whose first server is down answers after five seconds, which is longer than any deadline of an
-//! election. So a lookup is never cancelled, and if it is slow, the connection goes to the address from the
+//! election. So a lookup is never cancelled, and if it is slow or fails, the connection goes to the address from the
 //! previous lookup. A stale address does no harm, because each message names the member for which it is meant.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::Shared;
 use parking_lot::Mutex;
 
-use super::net::{BoxFuture, BoxStream, Listener, Net, RealNet};
+use super::net::{BoxFuture, BoxStream, Listener, Net, RealNet, connect_to_any};
 
 /// The time for which a connection waits for a fresh answer although it has an older one.
 const PATIENCE: Duration = Duration::from_millis(25);
@@ -29,6 +29,8 @@ struct Name {
     /// The last successful answer.
     known: Vec<SocketAddr>,
     running: Option<Lookup>,
+    /// The address of the last connection. It is tried first, so that only one connection waits for a filtered one.
+    reached: Option<SocketAddr>,
 }
 
 /// TCP through the operating system, with remembered addresses.
@@ -62,7 +64,7 @@ impl ResolvingNet {
         };
         match known.is_empty() {
             true => lookup.await,
-            false => tokio::time::timeout(PATIENCE, lookup).await.unwrap_or(Ok(known)),
+            false => Ok(tokio::time::timeout(PATIENCE, lookup).await.ok().and_then(Result::ok).unwrap_or(known)),
         }
     }
 
@@ -92,8 +94,15 @@ impl Net for ResolvingNet {
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
             let addresses = self.resolve(authority).await;
-            let addresses = addresses.map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
-            RealNet::connect_to(&*addresses).await
+            let mut addresses = addresses.map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+            let reached = self.names.lock().get(authority).and_then(|name| name.reached);
+            addresses.sort_by_key(|address| Some(*address) != reached);
+
+            let (stream, address) = connect_to_any(&addresses).await?;
+            if let Some(name) = self.names.lock().get_mut(authority) {
+                name.reached = Some(address);
+            }
+            Ok(stream)
         })
     }
 }
@@ -103,6 +112,15 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lookup_that_fails_at_once_keeps_the_last_address() {
+        let net = ResolvingNet { look_up: |_| Box::pin(async { Err(io::Error::other("SERVFAIL")) }), names: Arc::default() };
+        assert!(net.resolve("node-2:4000").await.is_err());
+        let known = vec![([10, 0, 0, 7], 4000).into()];
+        net.names.lock().insert("node-2:4000".to_owned(), Name { known: known.clone(), ..Name::default() });
+        assert_eq!(net.resolve("node-2:4000").await.expect("remembered"), known);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_the_first_connection_waits_for_a_slow_lookup_and_it_may_give_up() {

@@ -2,9 +2,12 @@
 //!
 //! The file is opened again for each batch, so a rotation needs no signal. It is opened for appending, so a truncation
 //! leaves no hole.
+//!
+//! Under systemd, standard output is a socket, which cannot be opened by its name. So its names mean the descriptor.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,9 +16,28 @@ use super::disk::cannot;
 /// Only the owner may read a new file, because its lines name users and keys.
 const PRIVATE: u32 = 0o600;
 
+const STDOUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
+const STDERR: [&str; 3] = ["/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"];
+
 pub struct LineFile(PathBuf);
 
+/// A copy of the descriptor that the path stands for, if it does.
+fn standard_stream(path: &Path) -> Option<io::Result<File>> {
+    let is_among = |names: &[&str]| names.iter().any(|name| path == Path::new(name));
+    let copy = match (is_among(&STDOUT), is_among(&STDERR)) {
+        (true, _) => io::stdout().as_fd().try_clone_to_owned(),
+        (_, true) => io::stderr().as_fd().try_clone_to_owned(),
+        _ => return None,
+    };
+    Some(copy.map(File::from))
+}
+
 impl LineFile {
+    /// Whether the path names standard output or standard error.
+    pub fn is_stream(path: &Path) -> bool {
+        standard_stream(path).is_some()
+    }
+
     /// Creates the file if it is missing. Ends its last line, if a crash has cut that off.
     pub fn open(path: &Path) -> io::Result<Self> {
         let this = Self(path.to_owned());
@@ -32,12 +54,8 @@ impl LineFile {
     }
 
     fn reopen(&self) -> io::Result<File> {
-        OpenOptions::new()
-            .append(true)
-            .create(true)
-            .mode(PRIVATE)
-            .open(&self.0)
-            .map_err(cannot("open", &self.0))
+        let by_name = || OpenOptions::new().append(true).create(true).mode(PRIVATE).open(&self.0);
+        standard_stream(&self.0).unwrap_or_else(by_name).map_err(cannot("open", &self.0))
     }
 
     /// Moves `lines` to the end of the file, without a sync. After an error, `lines` has those that were not written.

@@ -17,6 +17,7 @@ pub mod guard;
 pub mod jumping_clock;
 pub mod jwt;
 pub mod lines;
+pub mod log_queue;
 pub mod net;
 pub mod open_files;
 pub mod overlay;

@@ -3,17 +3,20 @@
 use std::fs;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use super::tls::Certificate;
 
@@ -120,6 +123,8 @@ impl Listener for RealListener {
             let (stream, addr) = self.0.accept().await?;
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
+            // A socket for both families shows a client of IPv4 as `::ffff:10.0.0.1`.
+            let addr = if let IpAddr::V4(ip) = addr.ip().to_canonical() { (ip, addr.port()).into() } else { addr };
             Ok((Box::new(stream) as BoxStream, addr))
         })
     }
@@ -132,30 +137,80 @@ impl Listener for RealListener {
 impl Net for RealNet {
     fn bind<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let ip: std::net::IpAddr = host.parse().map_err(io::Error::other)?;
-            let addr = SocketAddr::new(ip, port);
-            let socket = match addr {
-                SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
-                SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
+            let ip: IpAddr = host.parse().map_err(io::Error::other)?;
+            let socket = match bound_socket(SocketAddr::new(ip, port)) {
+                // `::` means all interfaces, also on a system without IPv6.
+                Err(error) if ip == Ipv6Addr::UNSPECIFIED && lacks_ipv6(&error) => {
+                    bound_socket((Ipv4Addr::UNSPECIFIED, port).into())?
+                }
+                socket => socket?,
             };
-            // A restarted node must get its port back, although old connections still exist.
-            socket.set_reuseaddr(true)?;
-            socket.bind(addr)?;
             Ok(Box::new(RealListener(socket.listen(BACKLOG)?)) as Box<dyn Listener>)
         })
     }
 
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
-        Box::pin(Self::connect_to(authority))
+        Box::pin(async move {
+            let addresses: Vec<SocketAddr> = tokio::net::lookup_host(authority).await?.collect();
+            Ok(connect_to_any(&addresses).await?.0)
+        })
     }
 }
 
-impl RealNet {
-    pub(super) async fn connect_to(addresses: impl tokio::net::ToSocketAddrs) -> io::Result<BoxStream> {
-        let stream = TcpStream::connect(addresses).await?;
-        stream.set_nodelay(true)?;
-        Ok(Box::new(stream))
+fn bound_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.is_ipv6() {
+        // Otherwise a setting of the system would decide whether `::` includes IPv4.
+        SockRef::from(&socket).set_only_v6(false)?;
     }
+    // A restarted node must get its port back, although old connections still exist.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+fn lacks_ipv6(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::ADDRNOTAVAIL))
+}
+
+/// The head start of one address over the next, as RFC 8305 recommends.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// Races the addresses of one host (RFC 8305), because a firewall may drop one family without any answer. Returns
+/// the first connection, and its address.
+pub(super) async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(BoxStream, SocketAddr)> {
+    let (mut waiting, mut attempts) = (alternate_families(addresses).into_iter(), FuturesUnordered::new());
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    loop {
+        attempts.extend(waiting.next().map(|address| async move { (TcpStream::connect(address).await, address) }));
+        let ended = tokio::select! { biased;
+            ended = attempts.next() => ended,
+            () = tokio::time::sleep(ATTEMPT_DELAY), if waiting.len() > 0 => continue,
+        };
+        match ended {
+            Some((Ok(stream), address)) => {
+                stream.set_nodelay(true)?;
+                return Ok((Box::new(stream), address));
+            }
+            // A refusal proves that the process has ended, which the lack of a route to another address does not undo.
+            Some((Err(_), _)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
+            Some((Err(error), _)) => failure = error,
+            None => return Err(failure),
+        }
+    }
+}
+
+/// Keeps the first address first.
+fn alternate_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+    let is_like_first = |address: &&SocketAddr| address.is_ipv6() == addresses[0].is_ipv6();
+    let mut others = addresses.iter().filter(|address| !is_like_first(address));
+    let mut ordered = Vec::with_capacity(addresses.len());
+    for address in addresses.iter().filter(is_like_first) {
+        ordered.push(*address);
+        ordered.extend(others.next());
+    }
+    ordered.extend(others);
+    ordered
 }
 
 /// The address that stands for all clients of a socket in the file system. They are on this machine.
@@ -194,6 +249,21 @@ pub async fn bind_file(path: &Path) -> io::Result<Box<dyn Listener>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_second_attempt_uses_the_other_family() {
+        let addresses = ["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1"].map(|text| text.parse().expect("an address"));
+        assert_eq!(alternate_families(&addresses), [0, 3, 1, 2].map(|place| addresses[place]));
+        assert_eq!(alternate_families(&[]), []);
+    }
+
+    #[tokio::test]
+    async fn all_interfaces_include_ipv4_whose_clients_keep_their_address() {
+        let mut listener = RealNet.bind("::", 0).await.expect("a port");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.local_addr().expect("bound").port()));
+        let (accepted, connected) = tokio::join!(listener.accept(), TcpStream::connect(address));
+        assert_eq!(accepted.expect("a client").1, connected.and_then(|it| it.local_addr()).expect("connected"));
+    }
 
     #[tokio::test]
     async fn only_an_abandoned_socket_is_replaced() {

@@ -8,6 +8,7 @@ use std::any::Any;
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 
+use super::log_queue;
 use crate::error::{Error, Result};
 
 thread_local! {
@@ -19,7 +20,13 @@ pub fn abort_unless_parsing() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         if !IS_PARSING.get() {
+            // The report blocks if nobody reads standard error, and a node that has panicked must not go on.
+            let _ = std::thread::Builder::new().spawn(|| {
+                std::thread::sleep(2 * log_queue::LAST_LINES);
+                std::process::abort();
+            });
             report(info);
+            log_queue::finish(|| {});
             std::process::abort();
         }
     }));

@@ -167,9 +167,14 @@ fn set_members(written: &Written, settings: &mut WrittenSettings) {
     settings.set(other, "", &form);
 }
 
+/// In Go, and so in etcd, `0.0.0.0` listens on IPv6, too. Here that is `[::]`.
+pub(super) fn with_both_families(urls: &str) -> String {
+    urls.replace("://0.0.0.0:", "://[::]:")
+}
+
 fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
-    let (urls, form) = (written.text("listen-peer-urls"), written.form("listen-peer-urls"));
-    match first(urls).parse::<ListenUrl>().map(|url| url.address) {
+    let (urls, form) = (with_both_families(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
+    match first(&urls).parse::<ListenUrl>().map(|url| url.address) {
         Ok(ListenAddress::Tcp(address)) => {
             settings.set("listen", address.ip().to_string(), &form);
             settings.set("port", address.port().to_string(), &form);
@@ -180,7 +185,7 @@ fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
     settings.set("listen-peer-urls", urls.split_once(',').map_or("", |(_, more)| more), &form);
     let form = written.form("listen-client-urls");
     let urls = ["listen-client-urls", "listen-client-http-urls"].map(|name| written.text(name));
-    settings.set("listen-client-urls", urls.join(","), &form);
+    settings.set("listen-client-urls", with_both_families(&urls.join(",")), &form);
     if written.get("advertise-client-urls").is_none() {
         // A list of members with `localhost` would lead clients of other machines astray.
         if written.get("listen-client-urls").is_some() && !written.is_file {

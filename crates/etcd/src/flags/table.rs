@@ -51,7 +51,7 @@ impl Flag {
 static SETS: &[(&str, &str, &str, Convert)] = &[
     ("name", "default", "node-id", same),
     ("advertise-client-urls", "http://localhost:2379", "advertise-client-urls", same),
-    ("listen-metrics-urls", "", "listen-metrics-urls", same),
+    ("listen-metrics-urls", "", "listen-metrics-urls", |urls| Ok(super::settings::with_both_families(urls))),
     ("heartbeat-interval", "100", "heartbeat-ms", same),
     ("election-timeout", "1000", "election-timeout-ms", same),
     ("snapshot-count", "10000", "snapshot-every-entries", same),

@@ -61,6 +61,12 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_JOIN", value_name = "URLS", default_value = "")]
     pub join: String,
 
+    /// In Kubernetes, instead of PEERS: found or join the cluster of this pod's StatefulSet, and leave it when the set
+    /// is scaled down. NODE_ID must be the pod's name, ADVERTISE_URL must begin with it, and the pod's service account
+    /// must be allowed to get the set's scale
+    #[arg(long, env = "BELLWETHER_FOLLOW_STATEFUL_SET", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub follow_stateful_set: bool,
+
     /// Let the leader promote learners to voters when they are up to date, and log a warning when a member
     /// seems to be lost
     #[arg(long, env = "BELLWETHER_AUTOPILOT", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
@@ -80,8 +86,8 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// The IP address to listen on [default: 0.0.0.0 (all interfaces) with CLUSTER_SECRET_FILE, otherwise
-    /// 127.0.0.1 (this machine only)]
+    /// The IP address to listen on [default: :: (all interfaces, IPv4 and IPv6) with CLUSTER_SECRET_FILE,
+    /// otherwise 127.0.0.1 (this machine only)]
     #[arg(long, env = "BELLWETHER_LISTEN", value_name = "IP")]
     pub listen: Option<String>,
 

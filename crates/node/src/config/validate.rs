@@ -121,7 +121,7 @@ impl Settings {
     pub fn validate(&self) -> Result<Config, Problems> {
         let mut check = SettingsCheck::default();
         let name = check.value("NODE_ID", self.name());
-        let default_ip = if self.secret_file().is_some() { "0.0.0.0" } else { "127.0.0.1" };
+        let default_ip = if self.secret_file().is_some() { "::" } else { "127.0.0.1" };
         let listen = self.listen.as_deref().filter(|ip| !ip.is_empty()).unwrap_or(default_ip);
         let listen = check.value("LISTEN", listen_address(listen));
         let peers = match (self.peers.is_empty(), self.joins()) {
@@ -139,6 +139,8 @@ impl Settings {
         // All nodes may have the same list, which then contains the node itself.
         let is_other = |url: &String| advertise_url.as_ref().is_none_or(|own| own.as_ref() != Some(url));
         let peers = peers.map(|peers| peers.into_iter().filter(is_other).collect::<Vec<_>>());
+        let pod = name.as_ref().zip(advertise_url.as_ref()).filter(|_| self.follow_stateful_set);
+        let pod = pod.and_then(|(name, url)| check.value("FOLLOW_STATEFUL_SET", self.pod(name, url.as_deref())));
         let cors_origins = check.value("CORS_ORIGINS", origins(&self.cors_origins));
         let auth_token = check.value("AUTH_TOKEN", self.auth_token.parse()).unwrap_or_default();
         check.value("LOG_LEVEL", log_filter(&self.log.log_level));
@@ -160,6 +162,7 @@ impl Settings {
             {
                 Ok(Config {
                     fixed_peers: fixed_peers.unwrap_or_default(),
+                    pod,
                     listeners,
                     cors_origins,
                     tls,
@@ -168,6 +171,13 @@ impl Settings {
                 })
             }
             _ => Err(Problems(check.0)),
+        }
+    }
+
+    fn pod(&self, name: &MemberName, advertise_url: Option<&str>) -> Result<super::Pod, String> {
+        match self.peers.is_empty() && !self.joins() {
+            true => super::Pod::of(name.as_str(), advertise_url),
+            false => Err("the StatefulSet names the other nodes: remove PEERS and JOIN".to_owned()),
         }
     }
 
@@ -229,6 +239,7 @@ impl Settings {
             listeners: Listeners::default(),
             peers,
             joins: self.joins(),
+            pod: None,
             autopilot: self.autopilot,
             max_learners: self.max_learners,
             strict_learner: self.strict_learner,

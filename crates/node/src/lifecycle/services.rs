@@ -2,63 +2,35 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-use crate::config::Config;
-use bellwether_base::env::{Disk, Workers, World};
-use bellwether_base::metrics::Metrics;
-use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName};
+use bellwether_base::types::{ClusterId, MemberId};
 
-use crate::data_dir::{clean_shutdown, forget_log_and_store};
 use crate::event_log::writes::WriteLog;
 use crate::health::{Exit, Health};
 use crate::leader_transfer::LeaderTransfer;
 use crate::lease_clock::LeaseClock;
 use crate::leases::Leases;
-use crate::maintenance::directory_check::DirectoryCheck;
 use crate::maintenance::disk::DiskSpace;
-use crate::maintenance::last_backup::LastBackup;
 use crate::maintenance::state_check::{Checks, StateComparer};
-use crate::maintenance::{compaction, scrub};
+use crate::maintenance::compaction;
 use crate::membership::addresses::{self, Locator};
-use crate::membership::bootstrap::run::Bootstrap;
 use crate::membership::changes::Members;
-use crate::membership::directory::{Directory, NeedsRepair, State};
-use crate::membership::hello::LocalNode;
-use crate::membership::identity::Identity;
 use crate::membership::register::{Progress, Registration};
-use crate::membership::repair::repair_table;
 use crate::membership::runs::Runs;
-use crate::membership::takeover;
 use crate::peers::{Running, watch_refusals};
-use crate::reads::{ClusterReads, Reads};
-use crate::requests::Requests;
-use crate::session::{Backups, Logins};
-use crate::vitals::{Vitals, applying};
-use crate::watch::Ended;
+use crate::reads::ClusterReads;
+use crate::vitals::applying;
 use crate::writes::batch::Clocks;
 use crate::writes::formats::Versions;
 use crate::writes::{WriteQueue, Writes};
 use crate::{Node, Shared, event_log, watch};
-use bellwether_base::advice::FREE_SPACE;
-use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
-use bellwether_base::env::fenced_disk::FencedDisk;
-use bellwether_base::env::jumping_clock::JumpingClock;
-use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_raft::election::Condition;
-use bellwether_raft::events::EventKind;
-use bellwether_raft::network::faults::Faults;
 use bellwether_raft::network::pool::PeerRefusal;
 use bellwether_raft::{Consensus, Options, election};
-use bellwether_store::Store;
-use bellwether_wal::Log;
 
 use super::Tasks;
 

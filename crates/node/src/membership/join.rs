@@ -105,7 +105,7 @@ async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<
         me: Some(local.introduction()),
         url: local.config.own_url(),
         port: local.config.port.into(),
-        is_new: local.config.joins,
+        is_new: local.config.may_be_new(),
         etcd_member: local.identity.lock().etcd.as_ref().map_or(0, |etcd| etcd.member),
     };
     let call = async {

@@ -8,6 +8,7 @@
 //! - `addresses` finds members that have moved.
 //! - `register` tells every member about each start, and `admission` refuses copies of a directory. `runs` remembers
 //!   the last start of each member.
+//! - `scaling` lets a node leave its cluster, and come back on the same directory.
 //! - `repair` gets a new table from another member, if the directory's own is damaged.
 //! - `restore` founds a cluster with the content of a backup, and `takeover` with the data of a stopped etcd.
 //!   `survivors` reads the directories of a cluster without a majority.
@@ -23,6 +24,7 @@ pub mod identity;
 pub mod join;
 mod refused;
 pub mod register;
+mod scaling;
 pub mod repair;
 pub mod restore;
 pub mod runs;

@@ -177,8 +177,10 @@ impl AuditLog {
 
         let waiting = Arc::new(Mutex::new(waiting));
         let mut writer = Writer { file, waiting: waiting.clone(), taken: Vec::new() };
-        // Before the first request, so that even an early crash leaves a `start` without a `stop`.
-        writer.write();
+        // Before the first request, so that even an early crash leaves a `start` without a `stop`. A stream may block.
+        if !LineFile::is_stream(path) {
+            writer.write();
+        }
         let writer = world.workers.steps("audit", move || writer.write());
         Ok(Self { waiting, writer, under_way: AtomicU64::new(0) })
     }

@@ -252,7 +252,10 @@ impl<A: Application> Requests<A> {
 
     /// Returns when no more requests may begin.
     pub async fn draining(&self) {
-        self.activity.left().await;
+        match self.server.app.dismissal().filter(|_| self.greeting != Greeting::Member) {
+            Some(dismissal) => drop(dismissal.run_until_cancelled(self.activity.left()).await),
+            None => self.activity.left().await,
+        }
     }
 
     /// Passes one request to the application. Counts the request until its reply has been sent.

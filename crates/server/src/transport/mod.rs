@@ -94,6 +94,11 @@ pub trait Application: Send + Sync + 'static {
         false
     }
 
+    /// When this is cancelled, the connections of clients end after their current requests, but members are served.
+    fn dismissal(&self) -> Option<&CancellationToken> {
+        None
+    }
+
     /// Answers a message of another member, on the core's thread.
     fn handle_member<B: RequestBody>(
         &self,

@@ -1,9 +1,12 @@
 //! The implementation for Linux. [`super::portable`] documents what each function promises.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -40,6 +43,13 @@ fn link_to(file: &File) -> String {
 /// A container with a read-only root has no directory for temporary files, but it has memory.
 pub fn nameless_file() -> io::Result<File> {
     tempfile::tempfile().or_else(|_| Ok(memfd_create("bellwether", MemfdFlags::CLOEXEC)?.into()))
+}
+
+pub fn socket_address(name: &OsStr) -> io::Result<SocketAddr> {
+    match name.as_encoded_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(name),
+    }
 }
 
 pub fn lower_thread_priority() {

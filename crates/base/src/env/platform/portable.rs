@@ -1,7 +1,9 @@
 //! The implementation for any Unix. It documents what each function promises on all platforms.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -36,6 +38,11 @@ pub fn lower_thread_priority() {}
 /// limit. The memory of the machine does not count.
 pub fn memory_limit() -> Option<u64> {
     None
+}
+
+/// The address of a Unix socket. On Linux, a name that begins with `@` is abstract, and has no file.
+pub fn socket_address(name: &OsStr) -> io::Result<SocketAddr> {
+    SocketAddr::from_pathname(name)
 }
 
 /// The lowest CPU quota that applies to this process. `None` means that there is none.

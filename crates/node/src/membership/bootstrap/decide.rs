@@ -23,6 +23,8 @@ pub struct Me {
     pub own_url: String,
     /// It was started to join a cluster, and founds none.
     pub joins: bool,
+    /// It may join a cluster that does not know its name. That is so if it `joins`, but may be so for a founder, too.
+    pub may_be_new: bool,
 }
 
 /// What a node found behind one of its peer URLs.
@@ -174,7 +176,7 @@ fn follow_begun(me: &Me, answered: &[(&str, &Answer)]) -> Option<Step> {
             "waiting: {url} and {other} belong to different clusters; if this does not change, check PEERS on this node and on the other two"
         )));
     }
-    if me.joins || first.members.iter().any(|(name, _)| *name == me.name) {
+    if me.may_be_new || first.members.iter().any(|(name, _)| *name == me.name) {
         return Some(Step::Join(first.cluster));
     }
     let names: Vec<&str> = first.members.iter().map(|(name, _)| name.as_str()).collect();

@@ -104,6 +104,7 @@ fn me(node: usize, state: &NodeState) -> Me {
         known_before: (0..NODES).filter_map(|peer| Some(incarnation(peer, state.before[peer]?))).collect(),
         own_url: url(node),
         joins: false,
+        may_be_new: false,
     }
 }
 

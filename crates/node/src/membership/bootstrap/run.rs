@@ -75,6 +75,7 @@ fn me(local: &LocalNode, known_before: BTreeSet<Incarnation>) -> Me {
         known_before,
         own_url: local.config.own_url(),
         joins: local.config.joins,
+        may_be_new: local.config.may_be_new(),
     }
 }
 

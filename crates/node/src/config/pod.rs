@@ -1,0 +1,56 @@
+//! The names and URLs of a StatefulSet's pods, which all follow from those of one pod.
+//!
+//! For example, the pod `kv-1` at `http://kv-1.kv-members:4000` belongs to the set `kv`, whose first pod is `kv-0` at
+//! `http://kv-0.kv-members:4000`.
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pod {
+    pub set: String,
+    pub ordinal: u32,
+    /// The parts of a URL before and after the pod's name.
+    scheme: String,
+    domain: String,
+}
+
+impl Pod {
+    pub(super) fn of(name: &str, advertise_url: Option<&str>) -> Result<Self, String> {
+        let numbered = name.rsplit_once('-').and_then(|(set, number)| Some((set, number.parse().ok()?)));
+        let (set, ordinal) = numbered.ok_or_else(|| format!("set NODE_ID to the pod's name, such as kv-0, not {name}"))?;
+
+        let parts = advertise_url.and_then(|url| url.split_once(&format!("://{name}.")));
+        let (scheme, domain) = parts.ok_or_else(|| {
+            format!("set ADVERTISE_URL to the pod's name in its headless service, such as http://{name}.members:4000")
+        })?;
+        Ok(Self { set: set.to_owned(), ordinal, scheme: scheme.to_owned(), domain: domain.to_owned() })
+    }
+
+    /// The URLs of the other pods in a set of this size.
+    pub fn peers(&self, size: u32) -> Vec<String> {
+        let Self { set, scheme, domain, .. } = self;
+        (0..size).filter(|other| *other != self.ordinal).map(|other| format!("{scheme}://{set}-{other}.{domain}")).collect()
+    }
+
+    /// Whether the member is a pod of this set for which a set of this size has no place. A size of 0 only stops the
+    /// cluster, which keeps its members for the next start.
+    pub fn is_surplus(&self, member: &str, size: u32) -> bool {
+        let ordinal = member.strip_prefix(&self.set).and_then(|rest| rest.strip_prefix('-')?.parse::<u32>().ok());
+        size > 0 && ordinal.is_some_and(|ordinal| ordinal >= size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_other_pods_follow_from_this_one() {
+        let pod = Pod::of("my-kv-1", Some("https://my-kv-1.members.shop.svc:4000")).expect("a pod");
+        assert_eq!(pod.peers(3), [0, 2].map(|other| format!("https://my-kv-{other}.members.shop.svc:4000")));
+        let names = ["my-kv-2", "my-kv-3", "my-kv-10", "my-kv-old-7", "node-9"];
+        assert_eq!(names.map(|name| pod.is_surplus(name, 3)), [false, true, true, false, false]);
+        assert!(!pod.is_surplus("my-kv-2", 0));
+
+        assert!(Pod::of("kv", Some("http://kv.members:4000")).is_err_and(|why| why.contains("NODE_ID")));
+        assert!(Pod::of("kv-0", Some("http://10.0.0.1:4000")).is_err_and(|why| why.contains("ADVERTISE_URL")));
+    }
+}

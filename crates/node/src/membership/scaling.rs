@@ -1,0 +1,64 @@
+//! Lets a supervisor that knows the cluster's size remove members, and bring one back on its old directory.
+
+use std::io;
+use std::time::Duration;
+
+use super::identity::{Identity, Membership};
+use crate::{Node, data_dir};
+use bellwether_base::env::Disk;
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::peer::Unfit;
+use bellwether_base::proto::peer::change_members_request::Change;
+use bellwether_base::types::{MemberId, MemberName, Role};
+
+/// A removal needs two commits, and perhaps a leader transfer.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// Whether the directory has the data of a member, which needs no peers to start.
+    pub fn has_member(disk: &dyn Disk) -> bool {
+        // The start explains an identity that cannot be read.
+        Identity::read(disk).map_or(true, |identity| identity.is_some_and(|it| it.begun().is_some()))
+    }
+
+    /// If the directory is that of a removed member, moves its files into a subdirectory, so that a new member can
+    /// start there. Returns whether it did.
+    pub fn set_aside_if_removed(disk: &dyn Disk) -> io::Result<bool> {
+        let Ok(Some(Identity { membership: Membership::Removed { member, .. }, .. })) = Identity::read(disk) else {
+            return Ok(false);
+        };
+        let place = format!("removed-{member}");
+        data_dir::move_into(disk, &place)?;
+        tracing::warn!(
+            "this directory had a member that was removed. Its data is now in DATA_DIR/{place}, which you can delete once this node is ready"
+        );
+        Ok(true)
+    }
+
+    /// On the leader: the members that have not answered for this long. Other nodes get none.
+    pub fn members_silent_for(&self, time: Duration) -> Vec<(MemberId, MemberName)> {
+        let Some(running) = self.shared.running.get() else { return Vec::new() };
+        let (view, me) = (running.consensus.view(), running.consensus.me());
+        let others = view.members.into_iter().filter(|member| view.role == Role::Leader && member.id != me);
+        // A new leader has had no answer from anybody yet, but its pings have.
+        let silent = others.filter(|member| !member.answered_within(time) && member.round_trip.is_none());
+        silent.map(|member| (member.id, member.name)).collect()
+    }
+
+    /// Has the leader remove a member, unless that would cost the quorum.
+    pub async fn remove_member(&self, member: MemberId) -> Result<()> {
+        let running = self.shared.running.get().ok_or_else(|| self.shared.health.no_cluster())?;
+        match running.members.change(Change::Remove(member.0), REMOVAL_TIMEOUT).await {
+            Ok(_) | Err(Error::Unfit(Unfit::MemberNotFound, _)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes this node from its cluster, if it has one, and records that in its directory.
+    pub async fn leave(&self) -> Result<()> {
+        let Some((cluster, member)) = self.shared.local.identity.lock().begun() else { return Ok(()) };
+        self.remove_member(member).await?;
+        let recorded = self.shared.local.change_identity(|it| it.membership = Membership::Removed { cluster, member });
+        recorded.map_err(|error| Error::Failed { why: error.to_string() })
+    }
+}
