@@ -15,7 +15,7 @@ module.exports = defineConfig(
     },
   },
   {
-    files: ["web/*.js"],
+    files: ["web/**/*.js"],
     // Code that forgets to declare one of these names would read the window's property.
     languageOptions: { globals: { ...globals.browser, event: "off", name: "off", status: "off" } },
     plugins: { "import-x": imports },
@@ -27,7 +27,7 @@ module.exports = defineConfig(
     },
   },
   // The page loads this file as a classic script.
-  { files: ["web/theme.js"], languageOptions: { sourceType: "script" } },
+  { files: ["web/shared/theme.js"], languageOptions: { sourceType: "script" } },
   {
     files: ["*.cjs", "tests/**/*.js"],
     languageOptions: { sourceType: "commonjs", globals: globals.node },

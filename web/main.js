@@ -1,17 +1,17 @@
 // Starts the page: which screen is shown, and when it is drawn.
 // The address's #hash names the screen, and on the second one also the open key: #keys/user%2Falice.
 
-import { anyMember, isReached, members, on, start } from "./cluster.js";
-import { setText } from "./dom.js";
-import { ask, logOut, user } from "./http.js";
-import { makeClusterScreen, makeSharedPanels } from "./overview.js";
-import { makeKeysScreen } from "./keys.js";
-import { makeLabScreen } from "./lab.js";
-import { makeOperateScreen } from "./operate.js";
-import { makeRing } from "./ring.js";
-import { findRecording, play } from "./replay.js";
-import { learnRights } from "./rights.js";
-import { judge } from "./verdict.js";
+import { anyMember, isReached, members, on, start } from "./shared/cluster.js";
+import { setText } from "./shared/dom.js";
+import { ask, logOut, user } from "./shared/http.js";
+import { makeClusterScreen, makeSharedPanels } from "./cluster/overview.js";
+import { makeKeysScreen } from "./keys/keys.js";
+import { makeLabScreen } from "./lab/lab.js";
+import { makeOperateScreen } from "./operate/operate.js";
+import { makeRing } from "./cluster/ring.js";
+import { findRecording, play } from "./replay/replay.js";
+import { learnRights } from "./shared/rights.js";
+import { judge } from "./cluster/verdict.js";
 
 /** Members report up to ten times a second each; the eye needs no more than this. */
 const DRAW_EVERY_MS = 100;

@@ -194,5 +194,5 @@ def test_a_contradiction_is_told_in_one_sentence(page, operations, sentence):
         {"client": client, "text": text, "from": begin, "to": end, "impossible": client == len(operations) - 1}
         for client, (text, begin, end) in enumerate(operations)
     ]
-    tell = """async (violation) => (await import("/ui/contradiction.js")).tellContradiction(violation).sentence"""
+    tell = """async (violation) => (await import("/ui/lab/contradiction.js")).tellContradiction(violation).sentence"""
     assert page.evaluate(tell, {"why": "no order explains it", "operations": found}) == sentence

@@ -34,6 +34,8 @@ async fn the_page_runs_only_its_own_scripts() {
         page.header("content-security-policy").is_some_and(|policy| policy.contains("script-src 'self'"))
     );
     cluster.get(0, "/ui/main.js").await.expect(200);
+    cluster.get(0, "/ui/shared/http.js").await.expect(200);
+    cluster.get(0, "/ui/shared").await.expect(404);
     cluster.get(0, "/ui/../main.rs").await.expect(404);
 }
 

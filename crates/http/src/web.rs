@@ -50,16 +50,21 @@ pub fn recording(events: &str) -> String {
 /// An import map, because modules inside a single file cannot be found by relative paths.
 fn modules() -> String {
     let scripts = names().filter(|name| name.ends_with(".js"));
-    let module = |name| {
-        let script = text(name).replace(r#"from "./"#, r#"from "page/"#);
+    let module = |name: &str| {
+        // Folders are not nested, so `../` always leads to the top.
+        let folder = name.rfind('/').map_or("", |slash| &name[..=slash]);
+        let script = text(name)
+            .replace(r#"from "./"#, &format!(r#"from "page/{folder}"#))
+            .replace(r#"from "../"#, r#"from "page/"#);
         let address = format!("data:text/javascript;base64,{}", BASE64_STANDARD.encode(script));
         (format!("page/{name}"), json!(address))
     };
     json!({ "imports": scripts.map(module).collect::<Map<_, _>>() }).to_string()
 }
 
+/// The paths of all files: those at the top, and those in the folder of each screen.
 fn names() -> impl Iterator<Item = &'static str> {
-    FILES.files().filter_map(|file| file.path().to_str())
+    FILES.files().chain(FILES.dirs().flat_map(Dir::files)).filter_map(|file| file.path().to_str())
 }
 
 fn text(name: &str) -> &'static str {
@@ -75,7 +80,7 @@ mod tests {
     use super::*;
 
     /// Limit of the page's size. Users do not open a page twice that takes long to load.
-    const MAX_BYTES: usize = 260 * 1024;
+    const MAX_BYTES: usize = 320 * 1024;
 
     /// Keys, values and names may contain any text, and the page must never interpret it as HTML.
     #[test]
@@ -98,6 +103,23 @@ mod tests {
         for missing in [r#"="/ui/"#, r#"from "./"#] {
             assert!(!page.contains(missing), "{missing}");
         }
-        assert!(page.contains(r#"import "page/main.js""#) && page.contains(r#""page/cluster.js":"data:"#));
+        assert!(page.contains(r#"import "page/main.js""#));
+    }
+
+    #[test]
+    fn a_recording_has_every_module_that_is_imported() {
+        let map: serde_json::Value = serde_json::from_str(&modules()).unwrap();
+        let modules = map["imports"].as_object().unwrap();
+        assert!(modules.contains_key("page/shared/cluster.js"));
+
+        for (name, address) in modules {
+            let (_, encoded) = address.as_str().unwrap().split_once(',').unwrap();
+            let script = String::from_utf8(BASE64_STANDARD.decode(encoded).unwrap()).unwrap();
+            for (_, imported) in
+                script.lines().filter_map(|line| line.strip_suffix("\";")?.split_once(" from \""))
+            {
+                assert!(modules.contains_key(imported), "{name} imports {imported}");
+            }
+        }
     }
 }

@@ -1,0 +1,236 @@
+// The open key: its value, a field to change it, and its history.
+// The editor follows the key while it is open, but never overwrites the text that the user is typing.
+
+import { askFirst } from "../shared/dialog.js";
+import { bytes, el, number, saveFile, setText } from "../shared/dom.js";
+import { makeHistory } from "./history.js";
+import { ask, sameCluster } from "../shared/http.js";
+import { keyPath } from "./requests.js";
+import { mayWrite, mayWriteSome } from "../shared/rights.js";
+import { isJson, valueOf } from "./text.js";
+import { makeTimeToLive } from "./ttl.js";
+
+/** Longer values are cut until the user asks for all: browsers are slow with long lines. */
+const CUT_AT = 20_000;
+
+/** `open(key)` shows another key, or none; `changed()` is called after each write. */
+export function makeEditor(desk, open, changed) {
+  /** The key, its value and its entity tag. They are null for a key that does not exist yet. */
+  let key = null;
+  let stored = null;
+  let etag = null;
+  /** The headers that name the cluster to which the tag belongs. */
+  let cluster = {};
+  /** The text that the page has put into the field. */
+  let filled = "";
+  /** The revision of the member at the last request. */
+  let looked = 0;
+
+  const title = el("h2");
+  const facts = el("p", { class: "quiet" });
+  const notice = el("p", { class: "notice", role: "status", hidden: true });
+  const name = el("input", { type: "text", spellcheck: "false", autocomplete: "off", placeholder: "user/alice" });
+  const nameField = el("label", { class: "field" }, "Key", name);
+  const field = el("textarea", { rows: 10, spellcheck: "false", "aria-label": "Value", oninput: () => checkText() });
+  const quotes = el(
+    "button",
+    { type: "button", hidden: true, onclick: () => quote() },
+    "Not JSON: convert it to a JSON string",
+  );
+  const cut = el("p", { class: "notice", hidden: true });
+  const guard = el("input", { type: "checkbox", checked: true });
+  const guardText = el("span");
+  const ttl = makeTimeToLive(desk.node);
+  const save = el("button", { type: "submit", class: "primary to-write" }, "Save");
+  const remove = el("button", { type: "button", class: "danger to-write", onclick: () => drop() }, "Delete");
+  const download = el(
+    "button",
+    { type: "button", onclick: () => saveFile(key.split("/").at(-1) || "value", new Blob([stored.raw])) },
+    "Download",
+  );
+  const history = makeHistory(desk, (version) => putBack(version));
+
+  const form = el(
+    "form",
+    { onsubmit: (event) => (event.preventDefault(), store(field.value)) },
+    title,
+    facts,
+    notice,
+    nameField,
+    field,
+    cut,
+    quotes,
+    el("div", { class: "to-write" }, ttl.element, el("label", { class: "check" }, guard, guardText)),
+    el("div", { class: "buttons" }, save, remove, download),
+  );
+  const element = el("div", { class: "editor", hidden: true }, form, history.element);
+
+  const tellNotice = (text, action) => {
+    notice.hidden = !text;
+    notice.replaceChildren(...[text, action].filter(Boolean));
+  };
+
+  const isReader = () => !(key === null ? mayWriteSome() : mayWrite(key));
+
+  const draw = () => {
+    const isNew = stored === null;
+    element.hidden = key === null && isReader();
+    element.classList.toggle("read-only", isReader());
+    ttl.show(stored?.lease ?? null);
+    setText(title, isNew && key === null ? "New key" : key);
+    nameField.hidden = key !== null;
+    remove.hidden = download.hidden = facts.hidden = isNew;
+    setText(
+      guardText,
+      isNew ? "only if the key does not exist" : `only if the key has not changed (If-Match: ${etag})`,
+    );
+    history.show(isNew ? null : { key, revision: stored.revision, version: stored.version, value: stored });
+    if (isNew) return;
+    const { kind, size, revision, version, createRevision } = stored;
+    const times = version === 1 ? "written once" : `written ${number(version)} times since revision ${createRevision}`;
+    const rights = isReader() ? ". You may only read this key" : "";
+    setText(facts, `Revision ${revision}, ${times}, ${bytes(size)}${kind === "json" ? "" : `, ${kind}`}${rights}`);
+  };
+
+  const fill = (isWhole = false) => {
+    const shown = stored?.shown ?? "";
+    const isCut = !isWhole && shown.length > CUT_AT;
+    field.value = filled = isCut ? shown.slice(0, CUT_AT) : shown;
+    // Half a value must not be stored by accident.
+    save.disabled = isCut || stored?.kind === "binary";
+    cut.hidden = !save.disabled;
+    field.readOnly = save.disabled || isReader();
+    cut.replaceChildren(
+      isCut
+        ? `Showing the first ${bytes(CUT_AT)} of ${bytes(stored.size)}. `
+        : "This value is not text. Download it to view it.",
+      isCut ? el("button", { type: "button", onclick: () => fill(true) }, "Show all") : "",
+    );
+    checkText();
+  };
+
+  const isText = () => stored?.kind === "text";
+  const checkText = () => {
+    quotes.hidden =
+      isText() || field.readOnly || field.value.length > CUT_AT || field.value.trim() === "" || isJson(field.value);
+  };
+  const quote = () => {
+    field.value = JSON.stringify(field.value);
+    checkText();
+    field.focus();
+  };
+
+  const take = (reply) => {
+    stored = { ...reply.json, ...valueOf(reply) };
+    etag = reply.headers.get("ETag") ?? `"${stored.revision}"`;
+    cluster = sameCluster(reply);
+  };
+
+  /** `request` fetches the open key. */
+  const read = async (request) => {
+    const asked = key;
+    const reply = await request();
+    if (key !== asked) return;
+    element.inert = false;
+    [stored, etag] = [null, null];
+    tellNotice("");
+    if (reply.ok) take(reply);
+    else
+      tellNotice(
+        reply.status === 404
+          ? "This key does not exist. Save a value to create it."
+          : "Cannot read the key: see the reply.",
+      );
+    looked = desk.node().says?.revision ?? 0;
+    draw();
+    fill();
+  };
+  const readAgain = () => read(() => desk.request("GET", key));
+
+  const show = async (wanted) => {
+    if (wanted !== null && wanted === key && stored) return;
+    key = wanted;
+    ttl.reset();
+    // Until the reply is there, the form and the history show another key.
+    element.inert = key !== null;
+    if (key !== null) return readAgain();
+    [stored, etag] = [null, null];
+    tellNotice("");
+    draw();
+    fill();
+  };
+
+  const write = async (raw, kind, condition) => {
+    const isNew = key === null;
+    const target = key ?? name.value;
+    const type = kind === "json" ? "application/json" : "application/octet-stream";
+    const headers = { "Content-Type": type, ...condition };
+    const reply = await desk.request("PUT", target, { query: ttl.query(), headers, body: raw });
+    if (reply.status === 412 && isNew) tellNotice("The key already exists. Nothing was saved.");
+    else if (reply.status === 412) tellNotice("The key has changed. Nothing was saved.", reload());
+    if (!reply.ok) return;
+    ttl.reset();
+    changed();
+    key = target;
+    // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
+    // write is not known yet.
+    const query = new URLSearchParams({ consistency: "stale", min_revision: reply.json.revision ?? 0 });
+    await read(() => ask(desk.node().url, `${keyPath(key)}?${query}`));
+    if (isNew) open(key);
+  };
+
+  const condition = () => {
+    if (!guard.checked) return {};
+    return stored ? { "If-Match": etag, ...cluster } : { "If-None-Match": "*" };
+  };
+  const store = (text) => {
+    if (key === null && name.value === "") return name.focus();
+    return write(text, isText() ? "text" : "json", condition());
+  };
+  const putBack = ({ raw, kind }) => write(raw, kind, condition());
+  const reload = () => el("button", { type: "button", onclick: readAgain }, "Load the current value");
+
+  const drop = async () => {
+    const sure = await askFirst({
+      title: `Delete ${key}?`,
+      text: "The key is deleted on all members. Its history stays readable until it is compacted.",
+      button: "Delete",
+      danger: true,
+    });
+    if (!sure) return;
+    const reply = await desk.request("DELETE", key, { headers: guard.checked ? condition() : {} });
+    if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
+    if (!reply.ok) return;
+    changed();
+    open(null);
+  };
+
+  /** Looks again when the member has applied something since. */
+  const follow = async () => {
+    const node = desk.node();
+    const revision = node.says?.revision ?? 0;
+    if (key === null || revision === looked) return;
+    looked = revision;
+    const asked = key;
+    const headers = etag ? { "If-None-Match": etag, ...cluster } : {};
+    const reply = await ask(node.url, `${keyPath(key)}?consistency=stale`, { headers, quiet: true });
+    if (key !== asked) return;
+    if (reply.status === 410) return tellNotice("The cluster was replaced.", reload());
+    if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());
+    // A member that is behind shows an older value.
+    if (!reply.ok || reply.json.revision <= (stored?.revision ?? 0)) return;
+    if (field.value !== filled) return tellNotice(`The key has a newer revision: ${reply.json.revision}.`, reload());
+    take(reply);
+    draw();
+    fill();
+    tellNotice("");
+    element.classList.remove("fresh");
+    requestAnimationFrame(() => element.classList.add("fresh"));
+  };
+
+  addEventListener("bellwether-rights", () => {
+    draw();
+    field.readOnly = save.disabled || isReader();
+  });
+  return { element, show, follow };
+}

@@ -1,0 +1,29 @@
+// The background clients of the laboratory, which write and read all the time. `bellwether up` runs them.
+
+import { base } from "../shared/action.js";
+import { ask } from "../shared/http.js";
+import { playStep } from "./supervisor.js";
+
+/** The steps of lessons/_switches.toml that set when writes are acknowledged. */
+const STEPS = { quorum: "_switches/1", none: "_switches/2" };
+
+/** When their writes are acknowledged: "leader", "quorum" or "all". "none" means that the clients rest. */
+let acknowledgement = "quorum";
+
+export function clientsAck() {
+  return acknowledgement;
+}
+
+export async function setClientsAck(ack, options = {}) {
+  const reply = await playStep(STEPS[ack], options);
+  if (reply.ok) acknowledgement = ack;
+  return reply;
+}
+
+/** What the checker has found in the replies to the clients. */
+export async function findings() {
+  const reply = await ask(base(), "/v1/lab/verdict", { quiet: true });
+  // A `bellwether up` of an earlier version does not report the acknowledgement.
+  if (reply.ok) acknowledgement = reply.json.ack ?? acknowledgement;
+  return reply;
+}

@@ -1,0 +1,126 @@
+// The fourth screen: causes faults, beside the picture that shows their effects.
+// It exists only if `bellwether up --lab` has started the members.
+
+import { actionButton, base, group } from "../shared/action.js";
+import { isReached, member, roleOf } from "../shared/cluster.js";
+import { el, reconcile, setAttribute, setText } from "../shared/dom.js";
+import { ask } from "../shared/http.js";
+import { makeChecker } from "./checker.js";
+import { makeFaultButtons } from "./faults.js";
+import { makeLessons } from "./lessons.js";
+import { makeLinks } from "./links.js";
+import { makeHeading } from "../cluster/overview.js";
+import { healEverything } from "./repair.js";
+import { makeScissors } from "./scissors.js";
+import { makeSlowElection } from "./slow-election.js";
+
+const LOOK_EVERY_MS = 1000;
+const STATES = { running: "running", paused: "paused", ended: "not running" };
+
+export function makeLabScreen(section, ring, shared) {
+  const heading = makeHeading();
+  const links = makeLinks();
+  const lessons = makeLessons();
+  const checker = makeChecker(ring.showOtherCluster);
+  const slowElection = makeSlowElection(ring);
+  const [logPlace, eventsPlace] = [el("div"), el("div")];
+  const cards = el("ul", { class: "rows lab-nodes" });
+  const ringPlace = el("div", { class: "ring-place" });
+  let nodes = [];
+  ring.isCut = links.isCut;
+  ring.delayOf = links.delayOf;
+  makeScissors(
+    ring.picture,
+    // On the other screen, the picture has no scissors.
+    () => (section.hidden ? [] : ring.lines()),
+    (pairs) => links.cut(pairs, `Cut: ${pairs.map((pair) => pair.join(" and ")).join(", ")}.`),
+  );
+
+  section.append(
+    heading.element,
+    el(
+      "div",
+      { class: "columns" },
+      el(
+        "div",
+        { class: "stack" },
+        ringPlace,
+        el(
+          "div",
+          { class: "title-row" },
+          el("p", { class: "quiet" }, "Draw a line across links to cut them."),
+          actionButton("Heal everything", () => healEverything("Nothing was broken."), "primary"),
+        ),
+        slowElection.element,
+        logPlace,
+        checker.element,
+        eventsPlace,
+      ),
+      el(
+        "div",
+        { class: "stack" },
+        lessons.element,
+        group("Members", "Kill the leader, and the others elect a new one. That needs a majority.", cards),
+        links.element,
+      ),
+    ),
+  );
+
+  const look = async () => {
+    // The picture on the first screen shows cut links and the second cluster, too.
+    if (document.hidden || !ring.picture.checkVisibility()) return;
+    // A paused member does not answer. The states of the others do not wait for its links.
+    links.look();
+    checker.look();
+    const reply = await ask(base(), "/v1/lab/nodes", { quiet: true });
+    if (reply.ok) nodes = reply.json.nodes;
+    draw();
+  };
+
+  const makeCard = ({ nodeId }) => {
+    const faults = makeFaultButtons(nodeId, links.isolate, look);
+    const card = el("li", {}, el("div", {}, el("b", {}, nodeId), " ", el("span")), faults.element);
+    card.showFaults = faults.show;
+    return card;
+  };
+
+  const draw = () =>
+    reconcile(
+      cards,
+      nodes,
+      ({ nodeId }) => nodeId,
+      makeCard,
+      (card, { nodeId, state }) => {
+        const node = member(nodeId);
+        const isHere = state === "running" && isReached(node);
+        setText(card.firstElementChild.lastElementChild, isHere ? roleOf(node).split(" ")[0] : (STATES[state] ?? state));
+        setAttribute(card, "class", state);
+        card.showFaults(state);
+      },
+    );
+
+  return {
+    /** To be called when the laboratory has answered with its nodes. */
+    begin(found) {
+      nodes = found;
+      ring.buttonsOf = (name) => {
+        const faults = makeFaultButtons(name, links.isolate, look);
+        faults.show(nodes.find(({ nodeId }) => nodeId === name)?.state);
+        return faults.element;
+      };
+      setInterval(look, LOOK_EVERY_MS);
+      lessons.load();
+    },
+    open() {
+      ringPlace.append(ring.element);
+      logPlace.append(shared.log);
+      eventsPlace.append(shared.events);
+      lessons.load();
+      look();
+    },
+    update() {
+      for (const part of [heading, ring, slowElection, shared, links, lessons]) part.update();
+      draw();
+    },
+  };
+}

@@ -1,0 +1,197 @@
+// Lessons on the running cluster. Each step says what to look at, causes real faults, waits for the expected
+// result, and may ask a question. `bellwether up` plays the steps; this page only shows them.
+
+import { actionButton, base, group } from "../shared/action.js";
+import { describeActs, noteLeader } from "./step-labels.js";
+import { el, setText } from "../shared/dom.js";
+import { ask, why } from "../shared/http.js";
+import { isFinished, lessonUnderWay, noteFinished, noteUnderWay } from "./progress.js";
+import { healEverything, repair, repairAtOnce } from "./repair.js";
+import { playStep } from "./supervisor.js";
+import { explained } from "../shared/words.js";
+
+/** A line of a trace that has a request and its response: "GET /key/name at node-2: 200 {...}". */
+const EXCHANGE = /^[A-Z]+ \/.* at .+?: \d{3} /;
+
+export function makeLessons() {
+  const place = el("div", { class: "lesson", tabindex: -1 });
+  const element = group("Lessons", "Each lesson causes real faults in this cluster, and repairs them afterwards.", place);
+  let lessons = [];
+  /** The open lesson: {isPlayed, update()}. */
+  let open = null;
+
+  const showAll = () => {
+    const rows = lessons.map((lesson) =>
+      el(
+        "li",
+        {},
+        el(
+          "div",
+          {},
+          el("b", {}, `${lesson.number}. ${lesson.title}`),
+          isFinished(lesson) && el("span", { class: "finished" }, "✓ finished"),
+          el("p", { class: "quiet" }, explained(lesson.about)),
+        ),
+        actionButton("Begin", () => begin(lesson)),
+      ),
+    );
+    place.replaceChildren(el("ol", { class: "rows lessons" }, rows));
+  };
+
+  const leave = () => {
+    open = null;
+    noteUnderWay(null);
+    healEverything();
+    showAll();
+    moveFocus(place);
+  };
+
+  const begin = async (lesson, note = "") => {
+    const preparing = "Preparing the cluster… If the election policy must change, the nodes restart one at a time.";
+    const restored = el("p", { class: "notice", role: "status" }, preparing);
+    const steps = el("ol", { class: "steps", "aria-live": "polite" });
+    const progress = el("progress", { max: lesson.step.length, value: 0, "aria-label": "Steps done" });
+    const title = el("h3", {}, `Lesson ${lesson.number} of ${lessons.length}: ${lesson.title}`);
+    const head = el("div", { class: "title-row" }, title, actionButton("All lessons", leave));
+    place.replaceChildren(head, progress, restored, steps);
+    head.scrollIntoView({ block: "nearest" });
+    moveFocus(place);
+
+    const next = lessons[lesson.number];
+    const end = next
+      ? actionButton(`Next lesson: ${next.title}`, () => begin(next), "primary")
+      : actionButton("That was the last lesson. Back to the list", leave);
+    const player = makePlayer(lesson, steps, progress, end);
+    open = player;
+    noteUnderWay(lesson);
+
+    const { text } = await repair();
+    setText(restored, `${note} ${text}`.trim());
+    restored.hidden = !restored.textContent;
+    // The user may have left the lesson meanwhile.
+    if (open === player) player.begin();
+  };
+
+  const abandon = () => {
+    if (!open?.isPlayed) return;
+    open.isPlayed = false;
+    repairAtOnce();
+  };
+  // A reload fires "pagehide" only when the new page arrives, which a member that was killed cannot send.
+  // Phones often fire nothing else.
+  for (const event of ["beforeunload", "pagehide"]) addEventListener(event, abandon);
+
+  return {
+    element,
+    /** Fetches the lessons, unless they are known. A lesson that a reload has interrupted begins again. */
+    async load() {
+      if (lessons.length > 0) return;
+      const reply = await ask(base(), "/v1/lab/lessons", { quiet: true });
+      // Two requests may have been on their way.
+      if (!reply.ok || lessons.length > 0) return;
+      lessons = reply.json.lessons.map((lesson, index) => ({ ...lesson, number: index + 1 }));
+      const interrupted = lessons.find(({ name }) => name === lessonUnderWay());
+      if (interrupted) begin(interrupted, "The page was reloaded, so the lesson begins again without its faults.");
+      else showAll();
+    },
+    update() {
+      open?.update();
+    },
+  };
+}
+
+/** Shows the steps of a lesson, one after the other. `end` is the button after the last one. */
+function makePlayer(lesson, steps, progress, end) {
+  /** The step that was not played yet, and its button. */
+  let waiting = null;
+
+  const show = (index) => {
+    // The user has left the lesson while a step was running.
+    if (!steps.isConnected) return;
+    progress.value = index;
+    const step = lesson.step[index];
+    if (!step) {
+      noteFinished(lesson);
+      steps.append(el("li", {}, el("p", {}, el("b", {}, "End of the lesson. "), explained(lesson.takeaway)), end));
+      steps.lastElementChild.scrollIntoView({ block: "nearest" });
+      return moveFocus(end);
+    }
+    // A step that does nothing only says what is so. It is checked before it is shown.
+    const isStatement = step.do.length === 0;
+    const said = el("p", { hidden: isStatement }, explained(step.say));
+    const trace = el("ul", { class: "trace" });
+    const button = actionButton(labelOf(step), () => play(), "primary");
+    const item = el("li", {}, el("small", {}, `Step ${index + 1} of ${lesson.step.length}`), said, button, trace);
+    steps.append(item);
+    item.scrollIntoView({ block: "nearest" });
+    moveFocus(button);
+    waiting = { step, button };
+
+    const play = async () => {
+      player.isPlayed = true;
+      waiting = null;
+      noteLeader(step.do);
+      button.disabled = true;
+      setText(button, "Waiting for the expected result…");
+      const reply = await playStep(`${lesson.name}/${index + 1}`);
+      if (!reply.ok) {
+        trace.replaceChildren(el("li", { class: "warning" }, why(reply)));
+        button.disabled = false;
+        setText(button, labelOf(step));
+        waiting = { step, button };
+        return moveFocus(button);
+      }
+      button.remove();
+      said.hidden = false;
+      trace.replaceChildren(...makeEvents(reply.json.trace));
+      if (!step.ask) return show(index + 1);
+      const question = makeQuestion(step.ask, () => show(index + 1));
+      item.append(question);
+      question.scrollIntoView({ block: "nearest" });
+      moveFocus(question.querySelector(".buttons button"));
+    };
+    if (isStatement) play();
+  };
+
+  const player = {
+    isPlayed: false,
+    begin: () => show(0),
+    /** The names in the label change with the leader. */
+    update: () => waiting && setText(waiting.button, labelOf(waiting.step)),
+  };
+  return player;
+}
+
+/** Each request and its response are folded away below the sentence that explains them. */
+function makeEvents(trace) {
+  return trace.flatMap((line, index) => {
+    if (EXCHANGE.test(line)) return [];
+    const next = trace[index + 1] ?? "";
+    return el("li", {}, EXCHANGE.test(next) ? el("details", {}, el("summary", {}, line), el("code", {}, next)) : line);
+  });
+}
+
+function labelOf(step) {
+  return step.do.length > 0 ? describeActs(step.do) : "Check again";
+}
+
+function makeQuestion({ text, answers, right, because }, goOn) {
+  const said = el("p", { role: "status" });
+  const buttons = answers.map((answer, index) =>
+    actionButton(answer, () => {
+      const isRight = index + 1 === right;
+      setText(said, `${isRight ? "Correct." : `Wrong. The answer is: ${answers[right - 1]}.`} ${because}`);
+      buttons[right - 1].classList.add("right");
+      for (const button of buttons) button.disabled = true;
+      goOn();
+    }),
+  );
+  return el("div", { class: "question" }, el("p", {}, explained(text)), el("div", { class: "buttons" }, buttons), said);
+}
+
+/** The focus goes on with the lesson, unless the user has gone elsewhere. */
+function moveFocus(to) {
+  const { activeElement } = document;
+  const isFree = activeElement === document.body || activeElement.closest(".lesson");
+  if (isFree) to.focus({ preventScroll: true });
+}

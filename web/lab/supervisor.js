@@ -1,0 +1,29 @@
+// Requests to the `bellwether up` that runs the members. Any member passes them on.
+
+import { base } from "../shared/action.js";
+import { reached } from "../shared/cluster.js";
+import { ask } from "../shared/http.js";
+
+/** Longer than any step of a lesson waits. */
+const TIMEOUT_MS = 60_000;
+/** After this time, another member is asked for the result. */
+const ANSWER_TIMEOUT_MS = 4000;
+const RETRY_MS = 500;
+
+/** Asks one member after the other until one answers: a request may end or pause the very member that got it. */
+export async function askAround(path, options = {}) {
+  const end = performance.now() + TIMEOUT_MS;
+  for (let turn = 0; ; turn++) {
+    const others = reached().map(({ url }) => url);
+    const url = turn === 0 ? base() : (others[turn % others.length] ?? base());
+    const reply = await ask(url, path, { timeoutMs: ANSWER_TIMEOUT_MS, ...options });
+    if (reply.status !== 0 || performance.now() > end) return reply;
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+}
+
+/** Plays a step, such as "2-leader-fails/2". The same attempt is played only once. */
+export function playStep(step, options = {}) {
+  const attempt = crypto.getRandomValues(new Uint32Array(1))[0];
+  return askAround(`/v1/lab/lessons/${step}/${attempt}`, { method: "POST", ...options });
+}

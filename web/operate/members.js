@@ -1,0 +1,126 @@
+// The members of the cluster, and changes of the membership.
+
+import { actionButton, group, perform } from "../shared/action.js";
+import { isReached, leader, members, roleOf } from "../shared/cluster.js";
+import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
+
+export function makeMembers() {
+  const body = el("tbody");
+  const columns = ["Member", "Role", "Version", "Address", "Actions"].map((name) => el("th", { scope: "col" }, name));
+  const element = group(
+    "Members",
+    "Writes need a majority of the voters. Three voters tolerate the loss of one, five the loss of two.",
+    scrollTable("Members", "members", el("tr", {}, columns), body),
+    el(
+      "div",
+      { class: "buttons for-root" },
+      actionButton("Add a member…", () => add()),
+    ),
+  );
+  const update = () => reconcile(body, members(), ({ name }) => name, makeRow, updateRow);
+  return { element, update };
+}
+
+function makeRow({ name }) {
+  const buttons = [
+    actionButton("Make leader…", () => lead(name)),
+    actionButton("Promote…", () => promote(name)),
+    actionButton("Replace…", () => add(name)),
+    actionButton("Remove…", () => remove(name), "danger"),
+  ];
+  return el(
+    "tr",
+    {},
+    el("th", { scope: "row" }, name),
+    el("td"),
+    el("td"),
+    el("td", {}, el("code")),
+    el("td", {}, el("div", { class: "buttons for-root" }, buttons)),
+  );
+}
+
+function updateRow(row, node) {
+  const [, role, version, address, actions] = row.children;
+  const [makeLeader, letVote] = actions.firstChild.children;
+  const known = leader()?.says.members.find(({ nodeId }) => nodeId === node.name);
+  const state = isReached(node) ? roleOf(node) : known?.unreachable === false ? "answers the leader" : "unreachable";
+  setText(role, node.voter || state === "learner" ? state : `learner, ${state}`);
+  // Without a leader, the last known version stays.
+  if (known) setText(version, known.version ?? "–");
+  setText(address.firstChild, known?.url ?? node.url);
+  makeLeader.hidden = !node.voter || leader() === node;
+  letVote.hidden = node.voter;
+}
+
+function path(name) {
+  return `/v1/members/${encodeURIComponent(name)}`;
+}
+
+function lead(name) {
+  return perform(
+    {
+      title: `Transfer the leadership to ${name}?`,
+      text: "Writes wait for a few milliseconds. No write is lost.",
+      button: "Transfer",
+    },
+    // Only the leader can transfer the leadership.
+    () => ({ url: leader()?.url, path: `/v1/leader?to=${encodeURIComponent(name)}`, method: "POST" }),
+    ({ leaderId }) => `${leaderId} leads.`,
+  );
+}
+
+function promote(name) {
+  return perform(
+    {
+      title: `Make ${name} a voter?`,
+      text: "Each write then needs a majority that counts this member, too.",
+      button: "Promote",
+    },
+    () => ({ path: `${path(name)}?voter=true`, method: "PUT" }),
+    () => `${name} is a voter now.`,
+  );
+}
+
+function remove(name) {
+  return perform(
+    {
+      title: `Remove ${name} permanently?`,
+      text: [
+        "Its process ends, and its data can no longer be used. To bring the machine back, add it as a new member.",
+        "The request is refused if too few of the other members answer.",
+      ],
+      button: `Remove ${name}`,
+      danger: true,
+    },
+    () => ({ path: path(name), method: "DELETE" }),
+    () => `${name} was removed.`,
+  );
+}
+
+/** With `replaces`, the new member replaces that member as soon as it has all data. */
+function add(replaces) {
+  const learner = {
+    name: "learner",
+    label: "Keep it a learner until it is promoted",
+    type: "checkbox",
+  };
+  return perform(
+    {
+      title: replaces ? `Replace ${replaces}` : "Add a member",
+      text: replaces
+        ? `The new member first copies the data. Then it replaces ${replaces}.`
+        : "The new member first copies the data. Then it becomes a voter.",
+      button: replaces ? "Replace" : "Add",
+      fields: [
+        { name: "url", label: "URL of the new member", type: "url", placeholder: "http://node-4:4000" },
+        ...(replaces ? [] : [learner]),
+      ],
+    },
+    ({ url, learner: staysLearner }) => {
+      const query = new URLSearchParams({ url, ...(staysLearner && { learner: true }), ...(replaces && { replaces }) });
+      return { path: `/v1/members?${query}`, method: "POST" };
+    },
+    (_, { url }) =>
+      `Member added. Start it at ${url} with: bellwether serve --join ${leader()?.url ?? location.origin}`,
+  );
+}
