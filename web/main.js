@@ -78,7 +78,7 @@ async function lookForLab() {
   const node = anyMember();
   if (!node?.says.lab) return;
   document.getElementById("lab-warning").hidden = false;
-  const { ok, status, json } = await ask(node.url, "/v1/lab/nodes", { quiet: true });
+  const { ok, status, json } = await ask(node, "/v1/lab/nodes", { quiet: true });
   // Without `up`, no member can start and stop the others, so the page does not ask again.
   if (ok || status === 404) clearInterval(search);
   // Two requests may have been on their way.

@@ -14,13 +14,13 @@ async function diagnose() {
   const survey = { facts: [], outdated: [], endpoint: anyMember().url };
   let judge = null;
   await Promise.all(
-    reached().map(async ({ name, url }) => {
-      const { ok, status, json } = await ask(url, "/v1/facts", QUIETLY);
-      if (status === 404) survey.outdated.push(name);
+    reached().map(async (node) => {
+      const { ok, status, json } = await ask(node, "/v1/facts", QUIETLY);
+      if (status === 404) survey.outdated.push(node.name);
       if (!ok) return;
       survey.facts.push(json);
       // The first to answer is not stalled.
-      judge ??= url;
+      judge ??= node;
     }),
   );
   const reply = judge && (await call(judge, "/v1/diagnosis", survey, QUIETLY));

@@ -19,27 +19,27 @@ function behindFolder(folder) {
 }
 
 /** `start` has the parameter that says where the page begins. */
-async function fetchKeys(base, prefix, start) {
+async function fetchKeys(node, prefix, start) {
   const query = new URLSearchParams({ prefix, limit: PAGE, excerpts: true, consistency: "stale", ...start });
-  const reply = await ask(base, `/v1/keys?${query}`, { quiet: true });
+  const reply = await ask(node, `/v1/keys?${query}`, { quiet: true });
   if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
   if (!reply.ok) throw new Error(why(reply));
   return reply.json;
 }
 
-async function fetchFlat(base, prefix, start) {
-  const page = await fetchKeys(base, prefix, start);
+async function fetchFlat(node, prefix, start) {
+  const page = await fetchKeys(node, prefix, start);
   return { rows: page.keys, next: nextPage(page), count: page.count, revision: page.revision };
 }
 
 /** At least a page of rows, if there are so many: {rows, next, count, revision}. A row is a key or {folder, count}. */
-async function fetchFolders(base, prefix, start) {
+async function fetchFolders(node, prefix, start) {
   const rows = [];
   let [next, total, revision] = [start, null, 0];
   /** The folder that was skipped last. Its size is what the count falls by. */
   let skipped = null;
   for (let step = 0; step < MAX_STEPS && rows.length < PAGE; step++) {
-    const page = await fetchKeys(base, prefix, next);
+    const page = await fetchKeys(node, prefix, next);
     total ??= page.count;
     revision = page.revision;
     if (skipped) skipped.row.count = skipped.left - page.count;
@@ -103,7 +103,7 @@ export function makeBrowser(desk, open) {
   let next = null;
   /** Only the newest request may draw. */
   let latest = 0;
-  let known = { base: "", revision: 0 };
+  let known = { node: null, revision: 0 };
   let selected = null;
 
   const turn = (to) => {
@@ -117,16 +117,15 @@ export function makeBrowser(desk, open) {
 
   const load = async () => {
     folderButtons.update();
-    const base = desk.node()?.url;
-    if (!base) return;
+    const node = desk.node();
     const request = ++latest;
     try {
       const fetchRows = flat.checked ? fetchFlat : fetchFolders;
-      const page = await fetchRows(base, search.value, starts.at(-1));
+      const page = await fetchRows(node, search.value, starts.at(-1));
       if (request !== latest) return;
       next = page.next;
-      drawRows(page, known.base === base ? known.revision : Infinity);
-      known = { base, revision: page.revision };
+      drawRows(page, known.node === node ? known.revision : Infinity);
+      known = { node, revision: page.revision };
     } catch (error) {
       if (request !== latest) return;
       // The rows of another prefix must not stay.

@@ -175,7 +175,7 @@ export function makeEditor(desk, open, changed) {
     // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
     // write is not known yet.
     const query = new URLSearchParams({ consistency: "stale", min_revision: reply.json.revision ?? 0 });
-    await read(() => ask(desk.node().url, `${keyPath(key)}?${query}`));
+    await read(() => ask(desk.node(), `${keyPath(key)}?${query}`));
     if (isNew) open(key);
   };
 
@@ -213,7 +213,7 @@ export function makeEditor(desk, open, changed) {
     looked = revision;
     const asked = key;
     const headers = etag ? { "If-None-Match": etag, ...cluster } : {};
-    const reply = await ask(node.url, `${keyPath(key)}?consistency=stale`, { headers, quiet: true });
+    const reply = await ask(node, `${keyPath(key)}?consistency=stale`, { headers, quiet: true });
     if (key !== asked) return;
     if (reply.status === 410) return tellNotice("The cluster was replaced.", reload());
     if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());

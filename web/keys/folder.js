@@ -56,7 +56,7 @@ async function exportAll(prefix, desk) {
   let [place, headers] = [{}, {}];
   while (place) {
     const query = new URLSearchParams({ prefix, limit: PAGE, ...place });
-    const reply = await ask(desk.node().url, `/v1/keys?${query}`, { headers });
+    const reply = await ask(desk.node(), `/v1/keys?${query}`, { headers });
     if (!reply.ok) return tell(`The export failed: ${why(reply)}`, false);
     for (const row of rawItems(reply.text, "keys")) {
       const line = lineOf(row, folderOf(prefix).length);
@@ -102,7 +102,7 @@ async function importFile(file, folder, desk) {
   for (const batch of batches(puts)) {
     const path = `/v1/txn?${new URLSearchParams(desk.writeOptions())}`;
     const body = `{"then":[${batch.join(",")}]}`;
-    const reply = await ask(desk.node().url, path, {
+    const reply = await ask(desk.node(), path, {
       method: "POST",
       body,
       headers: { "Content-Type": "application/json" },
@@ -161,7 +161,7 @@ function batches(puts) {
 
 async function deleteAll(prefix, desk, then) {
   const query = new URLSearchParams({ prefix, limit: 1, keys_only: true });
-  const reply = await ask(desk.node().url, `/v1/keys?${query}`);
+  const reply = await ask(desk.node(), `/v1/keys?${query}`);
   if (!reply.ok) return tell(`Cannot count the keys: ${why(reply)}`, false);
   const count = plural(reply.json.count, "key");
   await perform(
@@ -172,7 +172,7 @@ async function deleteAll(prefix, desk, then) {
       danger: true,
     },
     () => ({
-      url: desk.node().url,
+      node: desk.node(),
       path: `/v1/keys?${new URLSearchParams({ prefix, ...desk.writeOptions() })}`,
       method: "DELETE",
       headers: sameCluster(reply),

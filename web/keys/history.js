@@ -32,7 +32,7 @@ export function makeHistory(desk, putBack) {
     // One more than is shown, to compare the last one with.
     const query = new URLSearchParams({ limit: AT_ONCE + 1, consistency: "stale", min_revision: newest.revision });
     if (oldest !== null) query.set("before", oldest);
-    const reply = await ask(desk.node().url, `/v1/history/${keyInPath(newest.key)}?${query}`);
+    const reply = await ask(desk.node(), `/v1/history/${keyInPath(newest.key)}?${query}`);
     // Another key was opened, or this one has changed.
     if (shown !== newest) return;
     if (!reply.ok) return setText(end, why(reply));

@@ -43,7 +43,7 @@ export function makeKeysScreen(section) {
 
   const look = async () => {
     const node = desk.node();
-    const now = `${node?.url} ${node?.says?.revision}`;
+    const now = `${node?.name} ${node?.says?.revision}`;
     if (isBusy || section.hidden || document.hidden || !node?.says || now === looked) return;
     isBusy = true;
     looked = now;

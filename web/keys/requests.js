@@ -8,6 +8,9 @@ import { ask, curlLine, why } from "../shared/http.js";
 
 const SHOWN_REPLIES = 5;
 
+/** Stands in for a member until the page hears one. */
+const ORIGIN = { name: location.host, url: location.origin, isDirect: true };
+
 const READS = [
   ["local", "local: what this member has applied"],
   ["stale", "stale: the same, also after a crash and without a leader"],
@@ -40,7 +43,7 @@ export function makeDesk() {
   let chosen = null;
 
   /** The selected member. By default, the member that served this page, or another one that answers. */
-  const node = () => member(chosen) ?? anyMember() ?? { name: location.host, url: location.origin };
+  const node = () => member(chosen) ?? anyMember() ?? ORIGIN;
 
   /** The parameters that all writes have. */
   const writeOptions = () => ({ ack: writes.value, ...(alone.checked ? {} : { forward: "true" }) });
@@ -49,7 +52,7 @@ export function makeDesk() {
     const promises = method === "GET" ? { consistency: reads.value } : writeOptions();
     const path = `${keyPath(key)}?${new URLSearchParams({ ...promises, ...query })}`;
     const asked = node();
-    const reply = await ask(asked.url, path, { method, headers, body });
+    const reply = await ask(asked, path, { method, headers, body });
     replies.prepend(makeReply({ asked, path, method, headers, body, reply }));
     if (replies.children.length > SHOWN_REPLIES) replies.lastElementChild.remove();
     return reply;
@@ -106,7 +109,7 @@ function makeReply({ asked, path, method, headers, body, reply }) {
     status === 0 && method !== "GET" && "outcome unknown",
     millis(ms),
   ];
-  const line = curlLine(asked.url + path, { method, headers, body });
+  const line = curlLine(asked, path, { method, headers, body });
   return el(
     "li",
     { class: isFine ? "fine" : "bad" },

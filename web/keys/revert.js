@@ -15,7 +15,7 @@ export async function revertAll(prefix, desk, then) {
   const fields = [{ name: "at", label: "Time or revision", value: "10 minutes ago", hint }];
   const answer = await askFirst({ title: `Revert ${visible(prefix)}`, button: "Preview", fields });
   if (!answer) return;
-  const found = await ask(desk.node().url, `/v1/revision?${new URLSearchParams({ at: withZone(answer.at) })}`);
+  const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at: withZone(answer.at) })}`);
   if (!found.ok) return tell(why(found), false);
   const { revision, earliestRevision, time } = found.json;
   const inexact =
@@ -75,7 +75,7 @@ async function walk(desk, method, parameters, headers) {
   const query = new URLSearchParams(parameters);
   const sum = { writes: 0, transactions: 0, places: 0, shown: [], staying: [] };
   for (;;) {
-    const reply = await ask(desk.node().url, `/v1/revert?${query}`, { method, headers });
+    const reply = await ask(desk.node(), `/v1/revert?${query}`, { method, headers });
     if (!reply.ok) return { ...sum, refusal: reply };
     const { since, next, changes, places = 0 } = reply.json;
     sum.places += places;

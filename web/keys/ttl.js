@@ -26,7 +26,7 @@ export function makeTimeToLive(nodeOf) {
   const look = async () => {
     if (!lease || document.hidden || !element.checkVisibility()) return;
     const asked = lease;
-    const reply = await ask(nodeOf().url, `/v1/leases/${asked}`, { quiet: true });
+    const reply = await ask(nodeOf(), `/v1/leases/${asked}`, { quiet: true });
     if (asked !== lease || !reply.ok) return;
     endsAt = performance.now() + reply.json.remaining * 1000;
     draw();

@@ -1,6 +1,6 @@
 // The background clients of the laboratory, which write and read all the time. `bellwether up` runs them.
 
-import { base } from "../shared/action.js";
+import { anyMember } from "../shared/cluster.js";
 import { ask } from "../shared/http.js";
 import { playStep } from "./supervisor.js";
 
@@ -22,7 +22,7 @@ export async function setClientsAck(ack, options = {}) {
 
 /** What the checker has found in the replies to the clients. */
 export async function findings() {
-  const reply = await ask(base(), "/v1/lab/verdict", { quiet: true });
+  const reply = await ask(anyMember(), "/v1/lab/verdict", { quiet: true });
   // A `bellwether up` of an earlier version does not report the acknowledgement.
   if (reply.ok) acknowledgement = reply.json.ack ?? acknowledgement;
   return reply;

@@ -1,7 +1,7 @@
 // The faults of single members, and the buttons that cause and end them.
 
-import { actionButton, base, perform } from "../shared/action.js";
-import { isReached, member, members } from "../shared/cluster.js";
+import { actionButton, perform } from "../shared/action.js";
+import { anyMember, isReached, member, members } from "../shared/cluster.js";
 import { el } from "../shared/dom.js";
 import { asJson } from "../shared/http.js";
 
@@ -95,7 +95,7 @@ async function act(nodeId, action, then) {
     danger: true,
   };
   const path = `/v1/lab/nodes/${encodeURIComponent(nodeId)}`;
-  const request = { url: another(nodeId), path, method: "PUT", ...asJson({ action }) };
+  const request = { node: another(nodeId), path, method: "PUT", ...asJson({ action }) };
   await perform(
     question || null,
     () => request,
@@ -110,7 +110,7 @@ function causeFault(nodeId) {
     { title: `Cause a fault on ${nodeId}`, button: "Cause it", fields: [{ name: "kind", label: "Fault", options }] },
     ({ kind }) => {
       const { path, method = "PUT", body } = FAULTS[kind];
-      return { url: member(nodeId).url, path, method, ...asJson(body) };
+      return { node: member(nodeId), path, method, ...asJson(body) };
     },
     (_, { kind }) => `${nodeId}: ${FAULTS[kind].done}.`,
   );
@@ -118,7 +118,7 @@ function causeFault(nodeId) {
 
 /** A member cannot report its own end, so another member is asked if possible. */
 function another(nodeId) {
-  const own = base();
-  if (member(nodeId)?.url !== own) return own;
-  return members().find((node) => isReached(node) && node.name !== nodeId)?.url ?? own;
+  const own = anyMember();
+  if (member(nodeId) !== own) return own;
+  return members().find((node) => isReached(node) && node.name !== nodeId) ?? own;
 }

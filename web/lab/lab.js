@@ -1,8 +1,8 @@
 // The fourth screen: causes faults, beside the picture that shows their effects.
 // It exists only if `bellwether up --lab` has started the members.
 
-import { actionButton, base, group } from "../shared/action.js";
-import { isReached, member, roleOf } from "../shared/cluster.js";
+import { actionButton, group } from "../shared/action.js";
+import { anyMember, isReached, member, roleOf } from "../shared/cluster.js";
 import { el, reconcile, setAttribute, setText } from "../shared/dom.js";
 import { ask } from "../shared/http.js";
 import { makeChecker } from "./checker.js";
@@ -72,7 +72,7 @@ export function makeLabScreen(section, ring, shared) {
     // A paused member does not answer. The states of the others do not wait for its links.
     links.look();
     checker.look();
-    const reply = await ask(base(), "/v1/lab/nodes", { quiet: true });
+    const reply = await ask(anyMember(), "/v1/lab/nodes", { quiet: true });
     if (reply.ok) nodes = reply.json.nodes;
     draw();
   };

@@ -1,7 +1,8 @@
 // Lessons on the running cluster. Each step says what to look at, causes real faults, waits for the expected
 // result, and may ask a question. `bellwether up` plays the steps; this page only shows them.
 
-import { actionButton, base, group } from "../shared/action.js";
+import { actionButton, group } from "../shared/action.js";
+import { anyMember } from "../shared/cluster.js";
 import { describeActs, noteLeader } from "./step-labels.js";
 import { el, setText } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
@@ -86,7 +87,7 @@ export function makeLessons() {
     /** Fetches the lessons, unless they are known. A lesson that a reload has interrupted begins again. */
     async load() {
       if (lessons.length > 0) return;
-      const reply = await ask(base(), "/v1/lab/lessons", { quiet: true });
+      const reply = await ask(anyMember(), "/v1/lab/lessons", { quiet: true });
       // Two requests may have been on their way.
       if (!reply.ok || lessons.length > 0) return;
       lessons = reply.json.lessons.map((lesson, index) => ({ ...lesson, number: index + 1 }));

@@ -33,16 +33,16 @@ export function makeLinks() {
 
   const look = () =>
     Promise.all(
-      reached().map(async ({ name, url }) => {
-        const reply = await ask(url, "/v1/lab/network", { quiet: true });
-        if (reply.ok) known.set(name, new Map(reply.json.links.map((link) => [link.nodeId, link])));
+      reached().map(async (node) => {
+        const reply = await ask(node, "/v1/lab/network", { quiet: true });
+        if (reply.ok) known.set(node.name, new Map(reply.json.links.map((link) => [link.nodeId, link])));
       }),
     );
 
   /** Sets one direction. Returns the error, or null. */
   const set = async (from, to, rules) => {
     const receive = rulesOf(known.get(from)?.get(to)?.receive);
-    const reply = await ask(member(from).url, `/v1/lab/network/${encodeURIComponent(to)}`, {
+    const reply = await ask(member(from), `/v1/lab/network/${encodeURIComponent(to)}`, {
       method: "PUT",
       ...asJson({ send: rules, receive }),
     });
@@ -58,9 +58,9 @@ export function makeLinks() {
 
   const heal = () =>
     report(
-      reached().map(async ({ name, url }) => {
-        const reply = await ask(url, "/v1/lab/network", { method: "DELETE" });
-        return reply.ok ? null : `${name}: ${why(reply)}`;
+      reached().map(async (node) => {
+        const reply = await ask(node, "/v1/lab/network", { method: "DELETE" });
+        return reply.ok ? null : `${node.name}: ${why(reply)}`;
       }),
       "All links are healed.",
     );

@@ -34,13 +34,13 @@ export function repair() {
  */
 export function repairAtOnce() {
   const options = { keepalive: true, quiet: true, mayLogIn: false };
-  for (const { name, url } of members()) {
+  for (const node of members()) {
     // A member that was paused a moment ago still counts as reached, so the others are asked about each member.
-    for (const other of reached().filter((node) => node.name !== name)) {
-      const path = `/v1/lab/nodes/${encodeURIComponent(name)}`;
-      for (const action of ["start", "resume"]) ask(other.url, path, { ...put({ action }), ...options });
+    for (const other of reached().filter((one) => one !== node)) {
+      const path = `/v1/lab/nodes/${encodeURIComponent(node.name)}`;
+      for (const action of ["start", "resume"]) ask(other, path, { ...put({ action }), ...options });
     }
-    endFaults(url, options);
+    endFaults(node, options);
   }
   setClientsAck("quorum", options);
   playStep(END_OTHER_CLUSTER, options);
@@ -83,25 +83,25 @@ async function runAll() {
 }
 
 async function healAll() {
-  const healed = await Promise.all(reached().map(({ name, url }) => healMember(name, url)));
+  const healed = await Promise.all(reached().map(healMember));
   return [...new Set(healed.flat())];
 }
 
-async function healMember(name, url) {
-  const [network, disk] = await Promise.all(["network", "disk"].map((part) => ask(url, `/v1/lab/${part}`)));
-  await endFaults(url);
+async function healMember(node) {
+  const [network, disk] = await Promise.all(["network", "disk"].map((part) => ask(node, `/v1/lab/${part}`)));
+  await endFaults(node);
   // A member does not report whether its clock was wrong.
   return [
     network.json?.links?.some(hasFaults) && "the links are healed",
-    disk.json?.armed && `the disk of ${name} works`,
+    disk.json?.armed && `the disk of ${node.name} works`,
   ].filter(Boolean);
 }
 
-function endFaults(url, options = {}) {
+function endFaults(node, options = {}) {
   return Promise.all([
-    ask(url, "/v1/lab/network", { method: "DELETE", ...options }),
-    ask(url, "/v1/lab/disk", { ...put({ fail: null }), ...options }),
-    ask(url, "/v1/lab/clock", { ...put({ aheadMs: 0 }), ...options }),
+    ask(node, "/v1/lab/network", { method: "DELETE", ...options }),
+    ask(node, "/v1/lab/disk", { ...put({ fail: null }), ...options }),
+    ask(node, "/v1/lab/clock", { ...put({ aheadMs: 0 }), ...options }),
   ]);
 }
 

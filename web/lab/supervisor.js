@@ -1,8 +1,7 @@
 // Requests to the `bellwether up` that runs the members. Any member passes them on.
 
-import { base } from "../shared/action.js";
-import { reached } from "../shared/cluster.js";
-import { ask } from "../shared/http.js";
+import { anyMember, reached } from "../shared/cluster.js";
+import { ask, isUnanswered } from "../shared/http.js";
 
 /** Longer than any step of a lesson waits. */
 const TIMEOUT_MS = 60_000;
@@ -14,10 +13,10 @@ const RETRY_MS = 500;
 export async function askAround(path, options = {}) {
   const end = performance.now() + TIMEOUT_MS;
   for (let turn = 0; ; turn++) {
-    const others = reached().map(({ url }) => url);
-    const url = turn === 0 ? base() : (others[turn % others.length] ?? base());
-    const reply = await ask(url, path, { timeoutMs: ANSWER_TIMEOUT_MS, ...options });
-    if (reply.status !== 0 || performance.now() > end) return reply;
+    const others = reached();
+    const node = turn === 0 ? anyMember() : (others[turn % others.length] ?? anyMember());
+    const reply = await ask(node, path, { timeoutMs: ANSWER_TIMEOUT_MS, ...options });
+    if (!isUnanswered(reply) || performance.now() > end) return reply;
     await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }

@@ -1,7 +1,7 @@
 // The members of the cluster, and changes of the membership.
 
 import { actionButton, group, perform } from "../shared/action.js";
-import { isReached, leader, members, roleOf } from "../shared/cluster.js";
+import { anyMember, isReached, leader, members, roleOf } from "../shared/cluster.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
 
 export function makeMembers() {
@@ -64,7 +64,7 @@ function lead(name) {
       button: "Transfer",
     },
     // Only the leader can transfer the leadership.
-    () => ({ url: leader()?.url, path: `/v1/leader?to=${encodeURIComponent(name)}`, method: "POST" }),
+    () => ({ node: leader() ?? anyMember(), path: `/v1/leader?to=${encodeURIComponent(name)}`, method: "POST" }),
     ({ leaderId }) => `${leaderId} leads.`,
   );
 }

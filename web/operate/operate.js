@@ -1,10 +1,10 @@
 // The third screen, for operators. Each group has a module or a function of its own.
 
-import { actionButton, base, fromBase64, group, perform } from "../shared/action.js";
-import { newestRevision } from "../shared/cluster.js";
+import { actionButton, fromBase64, group, perform } from "../shared/action.js";
+import { anyMember, newestRevision } from "../shared/cluster.js";
 import { tell } from "../shared/dialog.js";
 import { bytes, el, number, plural, saveFile } from "../shared/dom.js";
-import { ask, authorization, call, why } from "../shared/http.js";
+import { ask, authorization, call, routeTo, why } from "../shared/http.js";
 import { makeMembers } from "./members.js";
 import { makeUsers } from "./users.js";
 
@@ -61,10 +61,10 @@ async function saveSnapshot() {
   const name = `bellwether-${new Date().toISOString().slice(0, 10)}.db`;
   const path = "/v1/snapshot";
   // A link takes no memory, but it cannot send a login, and only its own member may name the file.
-  if (!authorization().Authorization && base() === location.origin) {
+  if (!authorization().Authorization && routeTo(anyMember()).base === location.origin) {
     return el("a", { href: path, download: name }).click();
   }
-  const reply = await ask(base(), path, { blob: true });
+  const reply = await ask(anyMember(), path, { blob: true });
   if (!reply.ok) return tell(`The backup failed: ${why(reply)}`, false);
   saveFile(name, reply.blob);
   tell(`${name}: ${bytes(reply.blob.size)}`);
@@ -81,7 +81,7 @@ function makeList(read, empty) {
 }
 
 async function etcd(path, body) {
-  const reply = await call(base(), path, body);
+  const reply = await call(anyMember(), path, body);
   if (!reply.ok) throw new Error(why(reply));
   return reply.json;
 }
@@ -90,7 +90,7 @@ function makeSpace() {
   /** The prefix of the keys that are counted. */
   let prefix = "";
   const read = async () => {
-    const reply = await ask(base(), `/v1/usage?${new URLSearchParams({ prefix })}`);
+    const reply = await ask(anyMember(), `/v1/usage?${new URLSearchParams({ prefix })}`);
     if (!reply.ok) throw new Error(why(reply));
     const { parts, bytes: total } = reply.json;
     const rows = parts.slice(0, MAX_PARTS).map((part) => makeShare(part, total, prefix, look));

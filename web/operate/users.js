@@ -1,6 +1,7 @@
 // Users and roles, through etcd's calls.
 
-import { actionButton, base, fromBase64, group, perform, toBase64 } from "../shared/action.js";
+import { actionButton, fromBase64, group, perform, toBase64 } from "../shared/action.js";
+import { anyMember } from "../shared/cluster.js";
 import { el } from "../shared/dom.js";
 import { call, why } from "../shared/http.js";
 import { endOfPrefix } from "../shared/rights.js";
@@ -18,7 +19,7 @@ export function makeUsers() {
   const lists = el("div", { class: "columns even", hidden: true });
 
   const read = async (path, body = {}) => {
-    const reply = await call(base(), path, body);
+    const reply = await call(anyMember(), path, body);
     if (!reply.ok) throw new Error(why(reply));
     return reply.json;
   };

@@ -4,10 +4,10 @@
 // A recording that is saved as a file contains the whole page: any browser plays it, without a cluster. It has
 // the names and addresses of the members, but no keys and no values.
 
-import { base } from "../shared/action.js";
+import { anyMember } from "../shared/cluster.js";
 import { tell } from "../shared/dialog.js";
 import { el, saveFile, setAttribute, setText } from "../shared/dom.js";
-import { ask, why } from "../shared/http.js";
+import { ask, routeTo, why } from "../shared/http.js";
 import { recorded } from "./recorder.js";
 import { Tape } from "./player.js";
 
@@ -41,7 +41,7 @@ export function findRecording() {
 /** Opens the last minute in a new tab. The member that served this page may have ended. */
 export function watchAgain() {
   const text = recorded();
-  const place = base();
+  const place = routeTo(anyMember()).base;
   const tab = open(`${place}/?replay`, "_blank");
   addEventListener("message", ({ source, origin }) => {
     if (source === tab && origin === new URL(place).origin) tab.postMessage(text, origin);
@@ -49,7 +49,7 @@ export function watchAgain() {
 }
 
 export async function saveRecording() {
-  const reply = await ask(base(), "/ui/recording.html");
+  const reply = await ask(anyMember(), "/ui/recording.html");
   if (!reply.ok) return tell(`Cannot save the recording: ${why(reply)}`, false);
   // An event must not end the element that it stands in.
   const lines = recorded().replaceAll("<", "\\u003c");

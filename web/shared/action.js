@@ -4,25 +4,20 @@
 import { anyMember } from "./cluster.js";
 import { askFirst, tell } from "./dialog.js";
 import { el } from "./dom.js";
-import { ask, call, why } from "./http.js";
+import { ask, call, isUnanswered, why } from "./http.js";
 import { explained } from "./words.js";
-
-/** The member that served this page, or another one if it is gone. */
-export function base() {
-  return anyMember()?.url ?? location.origin;
-}
 
 /**
  * `question` is for askFirst(); null does it at once. `request(answers)` returns {path, ...options},
- * or {path, json} for etcd's calls. `outcome(reply, answers)` is the message after a success,
+ * or {path, json} for etcd's calls; with `node`, that member is asked. `outcome(reply, answers)` is the message after a success,
  * and `then()` shows the new state.
  */
 export async function perform(question, request, outcome, then) {
   const answers = question ? await askFirst(question) : {};
   if (!answers) return;
-  const { path, json, url = base(), ...options } = request(answers);
-  const reply = json ? await call(url, path, json, options) : await ask(url, path, options);
-  if (reply.status === 0) return tell(`${why(reply)}. The change may still have been made.`, false);
+  const { path, json, node = anyMember(), ...options } = request(answers);
+  const reply = json ? await call(node, path, json, options) : await ask(node, path, options);
+  if (isUnanswered(reply)) return tell(`${why(reply)}. The change may still have been made.`, false);
   if (!reply.ok) return tell(`Error: ${why(reply)}`, false);
   tell(outcome(reply.json ?? {}, answers));
   then?.();

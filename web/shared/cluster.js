@@ -93,7 +93,7 @@ export function jump() {
 }
 
 function followMember(known) {
-  const node = { memberId: null, voter: true, says: null, isOpen: false, heardAt: 0, ...known };
+  const node = { memberId: null, voter: true, isDirect: true, says: null, isOpen: false, heardAt: 0, ...known };
   /** The events that arrive before the first state, which has the name of the member. */
   let early = [];
   /** The last events that have a time, as text. */

@@ -1,4 +1,5 @@
 // Sends requests to members, logs in when a member requires it, and explains errors.
+// A request names a member of cluster.js, never a URL, so that only routeTo() decides where a login is sent.
 
 import { askFirst } from "./dialog.js";
 
@@ -28,27 +29,37 @@ export function authorization() {
 }
 
 /**
+ * The way to a member, as {base, headers}. The page's own origin relays the request, unless the page hears the
+ * member at its own address. For null, whichever member is behind the origin answers.
+ */
+export function routeTo(node) {
+  if (node?.isDirect) return { base: node.url, headers: {} };
+  return { base: location.origin, headers: node?.name ? { "X-Bellwether-Member": node.name } : {} };
+}
+
+/**
  * Asks a member, and resolves to {status, ok, text, json, headers, ms}; a member that does not
  * answer has status 0. `quiet` is for requests that the page makes by itself.
  */
-export async function ask(base, path, options = {}) {
+export async function ask(node, path, options = {}) {
   const { quiet = false, mayLogIn = true } = options;
   const started = performance.now();
-  const reply = await send(base, path, options);
-  if (reply.status === 401 && mayLogIn && !(quiet && declined) && (await logIn(base))) {
-    return ask(base, path, { ...options, mayLogIn: false });
+  const reply = await send(node, path, options);
+  if (reply.status === 401 && mayLogIn && !(quiet && declined) && (await logIn(node))) {
+    return ask(node, path, { ...options, mayLogIn: false });
   }
   return { ...reply, ms: performance.now() - started };
 }
 
-async function send(base, path, options) {
+async function send(node, path, options) {
   const { method = "GET", headers = {}, body, blob = false, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
+  const route = routeTo(node);
   try {
-    const response = await fetch(base + path, {
+    const response = await fetch(route.base + path, {
       method,
       body,
       keepalive,
-      headers: { ...headers, ...authorization() },
+      headers: { ...headers, ...route.headers, ...authorization() },
       cache: "no-store",
       // Otherwise browsers open their own login dialog.
       credentials: "omit",
@@ -62,6 +73,11 @@ async function send(base, path, options) {
     const text = error.name === "TimeoutError" ? "Timed out" : "No answer from the member";
     return { status: 0, ok: false, text, json: { error: text }, headers: new Headers() };
   }
+}
+
+/** Whether the member gave no answer, neither to the page nor to the member that relayed the request. */
+export function isUnanswered({ status }) {
+  return status === 0 || status === 502;
 }
 
 function parse(text) {
@@ -90,17 +106,17 @@ export function asJson(value) {
 }
 
 /** For etcd's calls, which take and give JSON. */
-export function call(base, path, body, options = {}) {
-  return ask(base, path, { method: "POST", ...asJson(body), ...options });
+export function call(node, path, body, options = {}) {
+  return ask(node, path, { method: "POST", ...asJson(body), ...options });
 }
 
 /** Resolves to whether the user has logged in. */
-export function logIn(base) {
-  login ??= askForLogin(base).finally(() => (login = null));
+export function logIn(node) {
+  login ??= askForLogin(node).finally(() => (login = null));
   return login;
 }
 
-async function askForLogin(base) {
+async function askForLogin(node) {
   let text = "This cluster requires authentication. The login is valid until you close this tab.";
   for (;;) {
     const answer = await askFirst({
@@ -115,7 +131,7 @@ async function askForLogin(base) {
     declined = answer === null;
     if (declined) return false;
     logOut();
-    const reply = await call(base, "/v3/auth/authenticate", answer, { mayLogIn: false });
+    const reply = await call(node, "/v3/auth/authenticate", answer, { mayLogIn: false });
     if (reply.ok && reply.json?.token) {
       sessionStorage.setItem(TOKEN, reply.json.token);
       sessionStorage.setItem(USER, answer.name);
@@ -138,13 +154,16 @@ export function why({ status, json, text }) {
 }
 
 /** The `curl` command that does the same, for any POSIX shell. */
-export function curlLine(url, { method = "GET", headers = {}, body } = {}) {
+export function curlLine(node, path, { method = "GET", headers = {}, body } = {}) {
   const quote = (text) => `'${text.replaceAll("'", `'\\''`)}'`;
+  const route = routeTo(node);
   const parts = ["curl"];
   if (user()) parts.push("-u", quote(user()));
   if (method !== "GET") parts.push("-X", method);
-  for (const [name, value] of Object.entries(headers)) parts.push("-H", quote(`${name}: ${value}`));
+  for (const [name, value] of Object.entries({ ...headers, ...route.headers })) {
+    parts.push("-H", quote(`${name}: ${value}`));
+  }
   // Long values belong into a file.
   if (body !== undefined) parts.push(body.length > 2000 ? "--data-binary @value" : `--data-raw ${quote(body)}`);
-  return [...parts, quote(url)].join(" ");
+  return [...parts, quote(route.base + path)].join(" ");
 }

@@ -1,7 +1,8 @@
 // The permissions of the user, so that the page offers no button that will be refused.
 // While authentication is off, everybody may do everything. The members check each request in any case.
 
-import { base, fromBase64 } from "./action.js";
+import { fromBase64 } from "./action.js";
+import { anyMember } from "./cluster.js";
 import { call, user } from "./http.js";
 
 /** Behind all keys: the bytes of a key become characters up to \xff. */
@@ -37,7 +38,7 @@ async function rolesOfUser() {
 }
 
 async function read(path, body) {
-  const reply = await call(base(), path, body, { quiet: true, mayLogIn: false });
+  const reply = await call(anyMember(), path, body, { quiet: true, mayLogIn: false });
   return reply.ok ? reply.json : null;
 }
 

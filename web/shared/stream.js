@@ -18,7 +18,7 @@ export function follow(base, onEvent, onEnd) {
       const status = await read(base, connection, onEvent).catch(() => 0);
       if (stopped) return;
       onEnd();
-      if (status === 401) await logIn(base);
+      if (status === 401) await logIn({ url: base, isDirect: true });
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   };
