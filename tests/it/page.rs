@@ -22,7 +22,9 @@ async fn every_node_tells_what_happens_to_it() {
     let by_leader =
         ["event: node", "Became LEADER", r#""role":"leader""#, r#""granted":true"#, r#""kind":"heartbeat""#];
     hear_events(&cluster, leader, &by_leader).await;
-    hear_events(&cluster, (leader + 1) % 3, &["event: node", r#""role":"follower""#]).await;
+    hear_events(&cluster, leader, &[r#""election":{"step":"won","term":"#]).await;
+    let by_follower = ["event: node", r#""role":"follower""#, r#""election":{"step":"followed","term":"#];
+    hear_events(&cluster, (leader + 1) % 3, &by_follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

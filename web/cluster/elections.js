@@ -5,7 +5,6 @@
 import { actionButton } from "../shared/action.js";
 import { isReached, members, on } from "../shared/cluster.js";
 import { clock, el, reconcile, setText } from "../shared/dom.js";
-import { readLine } from "../shared/election-lines.js";
 import { isReplay, saveRecording, watchAgain } from "../replay/replay.js";
 
 const SHOWN = 5;
@@ -51,13 +50,12 @@ function vote(election, candidate, voter) {
   campaignOf(election, candidate).set(voter, { isGranted: true, why: null, isTrial: false });
 }
 
-on("told", ({ name }, { ms, line }) => {
-  const told = readLine(line);
-  if (!told) return;
+on("told", ({ name }, { ms, election: told }) => {
+  // A leader that resumes its term was not elected again.
+  if (!told || told.step === "resumed") return;
   const election = electionOf(told.term, ms);
-  if (told.deed === "starts") vote(election, name, name);
-  else if (told.deed === "votes") vote(election, told.who, name);
-  else election.winner = told.who ?? name;
+  if (["started", "voted"].includes(told.step)) vote(election, told.candidate, name);
+  else election.winner = told.candidate;
 });
 
 on("reset", () => elections.clear());

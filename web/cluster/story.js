@@ -19,10 +19,10 @@ export function makeStory() {
     isAtEnd = isNearEnd || (isAtEnd && lines.scrollTop >= scrolledTo);
     scrolledTo = lines.scrollTop;
   });
-  on("told", (node, { ms, line }) => {
+  on("told", (node, { ms, line, election }) => {
     // Streams open one after the other, so a line may belong further up. A recording is in its order already.
     const next = isReplay() ? null : [...lines.children].find((later) => later.ms > ms);
-    lines.insertBefore(makeLine(node.name, ms, line), next ?? null);
+    lines.insertBefore(makeLine(node.name, ms, line, election), next ?? null);
     if (lines.children.length > MAX_LINES) lines.firstElementChild.remove();
   });
   on("reset", () => lines.replaceChildren());
@@ -32,8 +32,8 @@ export function makeStory() {
   return { element: lines, update };
 }
 
-function makeLine(name, ms, line) {
-  const isTurn = line.includes("Became LEADER") || line.includes("Leading term");
+function makeLine(name, ms, line, election) {
+  const isTurn = ["won", "resumed"].includes(election?.step);
   const entry = el(
     "li",
     { class: isTurn ? "turn" : null },

@@ -3,8 +3,6 @@
 // The time of each event is that of the member's own clock. The clocks of two machines may differ, so no event
 // comes before its cause: a vote is requested before it is given, and given before the leader is elected.
 
-import { readLine } from "../shared/election-lines.js";
-
 /** Members whose clocks seem to differ by less have the same time: an event waits for up to 100 ms to be sent. */
 const SAME_CLOCK_MS = 150;
 
@@ -59,16 +57,16 @@ function setTimes(streams) {
 
 /** `is` names an event that causes others, and `after` the event that caused this one. */
 function causeOf(name, { event, data }) {
-  const told = event === "told" ? readLine(data.line) : null;
+  const told = data?.election;
   const vote = (candidate, voter, term) => `vote of ${voter} for ${candidate} in term ${term}`;
   if (event === "asked" && !data.pre) return { is: `request: ${vote(name, data.to, data.term)}` };
   if (event === "vote" && !data.pre) return { after: vote(name, data.from, data.term) };
-  if (told?.deed === "votes") {
-    const own = vote(told.who, name, told.term);
+  if (told?.step === "voted") {
+    const own = vote(told.candidate, name, told.term);
     return { is: own, after: `request: ${own}` };
   }
-  if (told?.deed === "leads") return { is: `leader of term ${told.term}` };
-  return told?.deed === "follows" ? { after: `leader of term ${told.term}` } : {};
+  if (told?.step === "won") return { is: `leader of term ${told.term}` };
+  return told?.step === "followed" ? { after: `leader of term ${told.term}` } : {};
 }
 
 function sort(events) {
@@ -95,7 +93,7 @@ function isStep({ event, at, data, say, before }, begin) {
   // The first events of a stream are older than the recording.
   if (at < begin) return false;
   if (event === undefined) return say.trim() !== "";
-  if (event === "told") return !["starts", "votes"].includes(readLine(data.line)?.deed);
+  if (event === "told") return !["started", "voted"].includes(data.election?.step);
   if (event === "gone") return Boolean(before) && before.event !== "gone";
   return event === "asked" || event === "vote";
 }

@@ -2,7 +2,6 @@
 // To go back, everything is played again from the beginning, which takes some milliseconds.
 
 import { jump, startRecorded } from "../shared/cluster.js";
-import { readLine } from "../shared/election-lines.js";
 import { readEvents } from "./order.js";
 import { setClock } from "../shared/time.js";
 import { setForesight } from "../cluster/timers.js";
@@ -130,11 +129,11 @@ function changeOf(event, data, { nodeId, leaderId }) {
   if (event === "asked" && !data.pre) return { role: "candidate", term: data.term, leaderId: null };
   // A member that asks has lost its leader.
   if (event === "asked") return leaderId && { role: "candidate", leaderId: null };
-  const told = event === "told" ? readLine(data.line) : null;
+  const told = data?.election;
   // A leader that votes for another member is no leader any more.
-  if (told?.deed === "votes") return { role: "follower", term: told.term, leaderId: null };
-  if (told?.deed === "leads") return { role: "leader", term: told.term, leaderId: nodeId };
-  return told?.deed === "follows" ? { role: "follower", term: told.term, leaderId: told.who } : null;
+  if (told?.step === "voted") return { role: "follower", term: told.term, leaderId: null };
+  if (told?.step === "won") return { role: "leader", term: told.term, leaderId: nodeId };
+  return told?.step === "followed" ? { role: "follower", term: told.term, leaderId: told.candidate } : null;
 }
 
 /** An event of an election, in words. */

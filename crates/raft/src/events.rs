@@ -26,8 +26,32 @@ pub struct Event {
 pub enum EventKind {
     /// A line of the node's log that tells its story.
     Line(String),
+    /// Such a line about an election.
+    Election(ElectionLine),
     VoteRequest(VoteRequest),
     VoteAnswer(VoteAnswer),
+}
+
+/// A line about this node's part in an election, with the facts that its text states.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ElectionLine {
+    pub text: String,
+    pub step: ElectionStep,
+    pub term: Term,
+    /// The name of the member that got this node's vote, or that leads. It may be this node.
+    pub candidate: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ElectionStep {
+    /// This node voted for itself.
+    Started,
+    /// This node voted for another member.
+    Voted,
+    Won,
+    /// This node leads the same term again, because a majority is back.
+    Resumed,
+    Followed,
 }
 
 /// This node asks a member for its vote.

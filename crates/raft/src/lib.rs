@@ -350,6 +350,12 @@ impl Consensus {
         self.inner.events.note(EventKind::Line(line.to_owned()));
     }
 
+    /// Like [`Consensus::log_event`], for a line about an election.
+    pub fn log_election(&self, line: events::ElectionLine) {
+        tracing::info!(term = self.term(), revision = self.inner.store.revision(), "{}", line.text);
+        self.inner.events.note(EventKind::Election(line));
+    }
+
     pub fn events(&self) -> &Events {
         &self.inner.events
     }

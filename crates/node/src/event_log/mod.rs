@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use bellwether_base::types::{MemberId, Term};
 use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
+use bellwether_raft::events::{ElectionLine, ElectionStep};
 use bellwether_raft::view::{MemberView, View};
 
 /// Changes come in bursts, so a scene must be unchanged for this long before it is logged.
@@ -121,7 +122,12 @@ impl Narrator {
         if settled && !dazed || wins || votes || misses_leader {
             let lines =
                 Story { last, now: &now, view: &view, me: self.consensus.me(), led: self.led }.lines();
-            lines.iter().for_each(|line| self.consensus.log_event(line));
+            for line in lines {
+                match line {
+                    Line::Plain(text) => self.consensus.log_event(&text),
+                    Line::Election(line) => self.consensus.log_election(line),
+                }
+            }
             self.untold_since = None;
             self.led = if now.leads { Some(now.term) } else { self.led };
             self.last = Some(now);
@@ -198,6 +204,12 @@ fn since(start: &mut Option<Instant>, holds: bool) -> Duration {
     start.get_or_insert_with(Instant::now).elapsed()
 }
 
+/// The web console draws elections, so their lines carry their facts beside the text.
+enum Line {
+    Plain(String),
+    Election(ElectionLine),
+}
+
 /// Two scenes, and everything needed to tell how the first became the second.
 struct Story<'a> {
     last: &'a Scene,
@@ -208,7 +220,7 @@ struct Story<'a> {
 }
 
 impl Story<'_> {
-    fn lines(&self) -> Vec<String> {
+    fn lines(&self) -> Vec<Line> {
         let without_leadership = match (self.last.leads, self.now.leads) {
             (true, false) => vec![self.stepping_down()],
             (false, false) => self.without_leader(),
@@ -217,9 +229,9 @@ impl Story<'_> {
         let followers = if self.now.leads { self.lost_and_back() } else { Vec::new() };
         without_leadership
             .into_iter()
-            .chain(self.election())
-            .chain(followers)
-            .chain(self.new_voters())
+            .map(Line::Plain)
+            .chain(self.election().into_iter().map(Line::Election))
+            .chain(followers.into_iter().chain(self.new_voters()).map(Line::Plain))
             .collect()
     }
 
@@ -289,31 +301,41 @@ impl Story<'_> {
         }
     }
 
-    fn election(&self) -> Vec<String> {
+    fn election(&self) -> Vec<ElectionLine> {
         let (last, now) = (self.last, self.now);
         let term_began = last.term != now.term;
-        let mut lines = Vec::new();
+        let mut steps = Vec::new();
         match now.voted_for {
             Some(candidate) if term_began && candidate == self.me => {
-                lines.push(format!("Starting election for term {}", now.term));
+                steps.push((ElectionStep::Started, self.me))
             }
             Some(candidate) if term_began && now.leader.is_none() => {
-                lines.push(format!("Voted for {} in term {}", self.names([candidate]), now.term));
+                steps.push((ElectionStep::Voted, candidate))
             }
             _ => {}
         }
         if now.leads && !last.leads {
-            lines.push(match self.led == Some(now.term) {
-                true => format!("Leading term {} again: a majority is back", now.term),
-                false => format!("👑 Became LEADER for term {}", now.term),
-            });
+            let step = if self.led == Some(now.term) { ElectionStep::Resumed } else { ElectionStep::Won };
+            steps.push((step, self.me));
         }
         if let Some(leader) = now.leader.filter(|leader| *leader != self.me)
             && (last.leader != Some(leader) || term_began)
         {
-            lines.push(format!("Following {} in term {}", self.names([leader]), now.term));
+            steps.push((ElectionStep::Followed, leader));
         }
-        lines
+        steps.into_iter().map(|(step, candidate)| self.election_line(step, candidate)).collect()
+    }
+
+    fn election_line(&self, step: ElectionStep, candidate: MemberId) -> ElectionLine {
+        let (term, candidate) = (self.now.term, self.names([candidate]));
+        let text = match step {
+            ElectionStep::Started => format!("Starting election for term {term}"),
+            ElectionStep::Voted => format!("Voted for {candidate} in term {term}"),
+            ElectionStep::Won => format!("👑 Became LEADER for term {term}"),
+            ElectionStep::Resumed => format!("Leading term {term} again: a majority is back"),
+            ElectionStep::Followed => format!("Following {candidate} in term {term}"),
+        };
+        ElectionLine { text, step, term, candidate }
     }
 
     fn new_voters(&self) -> Option<String> {

@@ -8,7 +8,7 @@ use bellwether_store::Access;
 
 use super::{Session, Status};
 
-pub use bellwether_raft::events::{EventKind, VoteAnswer};
+pub use bellwether_raft::events::{ElectionLine, ElectionStep, EventKind, VoteAnswer};
 pub use bellwether_raft::network::sent::{MESSAGE_KINDS, MessageKind, SentCounts};
 pub use bellwether_raft::view::View;
 pub use bellwether_wal::{EntryHead, EntryKind};
@@ -45,7 +45,7 @@ impl Session {
         let view = running.consensus.view();
         let voter = |event: &events::Event| {
             let request = match &event.kind {
-                EventKind::Line(_) => return None,
+                EventKind::Line(_) | EventKind::Election(_) => return None,
                 EventKind::VoteRequest(request) => request,
                 EventKind::VoteAnswer(answer) => &answer.request,
             };

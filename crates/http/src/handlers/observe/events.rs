@@ -2,6 +2,7 @@
 //! of every member.
 
 mod figures;
+mod told;
 
 use std::iter::zip;
 use std::time::Duration;
@@ -184,6 +185,7 @@ fn write_event(text: &mut Vec<u8>, Event { event, voter }: &Event) {
     let voter = voter.as_ref().map(MemberName::as_str);
     match &event.kind {
         EventKind::Line(line) => sse::write(text, "told", &ToldLine { ms, line }),
+        EventKind::Election(line) => sse::write(text, "told", &told::ToldElection::of(ms, line)),
         EventKind::VoteRequest(request) => {
             let asked = VoteAsked { ms, term: request.term, pre: request.is_pre_vote, to: voter };
             sse::write(text, "asked", &asked);
