@@ -178,21 +178,26 @@ def test_everything_is_healed_at_once(page, cluster):
     ("operations", "sentence"),
     [
         (
-            [("put 92 -> done", 1, 2), ("put 111 -> done, revision 9", 3, 4), ("get -> 92, revision 7", 5, 6)],
+            [("put", 92, 1, 2), ("put", 111, 3, 4), ("get", 92, 5, 6)],
             "Client 1 had written 111 and was told that it is done; later, client 2 still read 92.",
         ),
         (
-            [("put 18 -> done", 1, 2), ("get -> no such key", 3, 4)],
+            [("put", 18, 1, 2), ("get", None, 3, 4)],
             "Client 0 had written 18 and was told that it is done; later, client 1 found no value.",
         ),
+        (
+            [("put", 0, 1, 2), ("put", 7, 3, 4), ("get", 0, 5, 6)],
+            "Client 1 had written 7 and was told that it is done; later, client 2 still read 0.",
+        ),
         # The write of 5 may have come last, so the read alone contradicts nothing.
-        ([("put 5 -> done", 1, 4), ("put 6 -> done", 2, 3), ("get -> 5", 5, 6)], "No order explains it."),
+        ([("put", 5, 1, 4), ("put", 6, 2, 3), ("get", 5, 5, 6)], "No order explains it."),
     ],
 )
 def test_a_contradiction_is_told_in_one_sentence(page, operations, sentence):
     found = [
-        {"client": client, "text": text, "from": begin, "to": end, "impossible": client == len(operations) - 1}
-        for client, (text, begin, end) in enumerate(operations)
+        {"client": client, "action": action, "value": value, "from": begin, "to": end}
+        | {"outcome": "not_found" if value is None else "done", "impossible": client == len(operations) - 1}
+        for client, (action, value, begin, end) in enumerate(operations)
     ]
     tell = """async (violation) => (await import("/ui/lab/contradiction.js")).tellContradiction(violation).sentence"""
     assert page.evaluate(tell, {"why": "no order explains it", "operations": found}) == sentence

@@ -50,6 +50,12 @@ pub struct Violation {
 pub struct Operation {
     client: u32,
     text: String,
+    /// `get`, `put` or `delete`.
+    action: &'static str,
+    /// The value that was written, or that the read returned.
+    value: Option<u64>,
+    /// `done`, `not_found`, `precondition_failed`, `not_applied` or `unknown`.
+    outcome: &'static str,
     from: u64,
     to: Option<u64>,
     /// True if the reply contradicts the other operations.
@@ -62,7 +68,23 @@ impl Operation {
         // The page shows the times and the client separately.
         let text = text.split_once("client ").map_or(text.as_str(), |(_, rest)| rest);
         let text = text.split_once(' ').map_or(text, |(_, rest)| rest).trim().to_owned();
-        Self { client: op.client, text, from: op.invoked_at, to: op.completed_at, impossible }
+
+        let (action, value) = match (op.action, op.outcome) {
+            (Action::Get, Outcome::Read(seen)) => ("get", seen.map(|seen| seen.value)),
+            (Action::Get, _) => ("get", None),
+            (Action::Put { value, .. }, _) => ("put", Some(value)),
+            (Action::Delete { .. }, _) => ("delete", None),
+        };
+        // A call without a reply may still take effect.
+        let outcome = match op.completed_at.map(|_| op.outcome) {
+            Some(Outcome::Done { .. } | Outcome::Read(Some(_))) => "done",
+            Some(Outcome::NotFound | Outcome::Read(None)) => "not_found",
+            Some(Outcome::PreconditionFailed) => "precondition_failed",
+            Some(Outcome::NotApplied) => "not_applied",
+            Some(Outcome::Unknown) | None => "unknown",
+        };
+        let (from, to) = (op.invoked_at, op.completed_at);
+        Self { client: op.client, text, action, value, outcome, from, to, impossible }
     }
 }
 
