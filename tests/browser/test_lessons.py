@@ -146,6 +146,7 @@ def test_both_clusters_of_the_experiment_are_drawn(page, cluster):
     expect(other).to_be_visible()
     expect(page.get_by_role("row", name="shared/seat").get_by_role("cell")).to_have_text(['"Alice"', '"Bob"'])
     page.get_by_role("button", name="All lessons").click()
+    expect(page.get_by_text("the second cluster has ended")).to_be_visible()
     expect(page.get_by_role("img", name="The second cluster")).to_have_count(0)
 
 
@@ -215,6 +216,9 @@ def test_a_step_says_what_it_will_do(page, cluster):
     begin(page, LESSONS["2-leader-fails"])
     page.get_by_role("button", name="Write city = NYC").click()
     expect(page.get_by_role("button", name=f"Kill {cluster.leader()}", exact=True)).to_be_visible()
+    successor = cluster.follower()
+    assert cluster.ask("POST", f"/v1/leader?to={successor}", node=int(cluster.leader()[-1]))[0] == 200
+    expect(page.get_by_role("button", name=f"Kill {successor}", exact=True)).to_be_visible()
 
 
 def test_a_technical_word_is_explained_where_it_stands(page, cluster):

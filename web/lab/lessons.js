@@ -3,16 +3,15 @@
 
 import { actionButton, group } from "../shared/action.js";
 import { anyMember } from "../shared/cluster.js";
-import { describeActs, noteLeader } from "./step-labels.js";
 import { el, setText } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { isFinished, lessonUnderWay, noteFinished, noteUnderWay } from "./progress.js";
 import { healEverything, repair, repairAtOnce } from "./repair.js";
-import { playStep } from "./supervisor.js";
+import { labelOf, playStep } from "./supervisor.js";
 import { explained } from "../shared/words.js";
 
-/** A line of a trace that has a request and its response: "GET /key/name at node-2: 200 {...}". */
-const EXCHANGE = /^[A-Z]+ \/.* at .+?: \d{3} /;
+/** How often a step that waits asks for its label, whose names change with the leader. */
+const LABEL_EVERY_MS = 500;
 
 export function makeLessons() {
   const place = el("div", { class: "lesson", tabindex: -1 });
@@ -103,8 +102,19 @@ export function makeLessons() {
 
 /** Shows the steps of a lesson, one after the other. `end` is the button after the last one. */
 function makePlayer(lesson, steps, progress, end) {
-  /** The step that was not played yet, and its button. */
+  /** The step that was not played yet: its number, its button, and when to ask for its label again. */
   let waiting = null;
+
+  /** Replaces the roles in the label, such as "the leader", with the members that the step would affect now. */
+  const updateLabel = async () => {
+    const asked = waiting;
+    if (!asked || performance.now() < asked.askAt) return;
+    // One request at a time: with a paused member, the answer takes a second.
+    asked.askAt = Infinity;
+    const reply = await labelOf(`${lesson.name}/${asked.number}`);
+    asked.askAt = performance.now() + LABEL_EVERY_MS;
+    if (reply.ok && waiting === asked) setText(asked.button, reply.json.label);
+  };
 
   const show = (index) => {
     // The user has left the lesson while a step was running.
@@ -121,30 +131,34 @@ function makePlayer(lesson, steps, progress, end) {
     const isStatement = step.do.length === 0;
     const said = el("p", { hidden: isStatement }, explained(step.say));
     const trace = el("ul", { class: "trace" });
-    const button = actionButton(labelOf(step), () => play(), "primary");
+    const label = isStatement ? "Check again" : lesson.labels[index];
+    const button = actionButton(label, () => play(), "primary");
     const item = el("li", {}, el("small", {}, `Step ${index + 1} of ${lesson.step.length}`), said, button, trace);
     steps.append(item);
     item.scrollIntoView({ block: "nearest" });
     moveFocus(button);
-    waiting = { step, button };
+    const offer = () => {
+      waiting = isStatement ? null : { number: index + 1, button, askAt: 0 };
+      updateLabel();
+    };
+    offer();
 
     const play = async () => {
       player.isPlayed = true;
       waiting = null;
-      noteLeader(step.do);
       button.disabled = true;
       setText(button, "Waiting for the expected result…");
       const reply = await playStep(`${lesson.name}/${index + 1}`);
       if (!reply.ok) {
         trace.replaceChildren(el("li", { class: "warning" }, why(reply)));
         button.disabled = false;
-        setText(button, labelOf(step));
-        waiting = { step, button };
+        setText(button, label);
+        offer();
         return moveFocus(button);
       }
       button.remove();
       said.hidden = false;
-      trace.replaceChildren(...makeEvents(reply.json.trace));
+      trace.replaceChildren(...reply.json.events.map(makeEvent));
       if (!step.ask) return show(index + 1);
       const question = makeQuestion(step.ask, () => show(index + 1));
       item.append(question);
@@ -157,23 +171,14 @@ function makePlayer(lesson, steps, progress, end) {
   const player = {
     isPlayed: false,
     begin: () => show(0),
-    /** The names in the label change with the leader. */
-    update: () => waiting && setText(waiting.button, labelOf(waiting.step)),
+    update: updateLabel,
   };
   return player;
 }
 
 /** Each request and its response are folded away below the sentence that explains them. */
-function makeEvents(trace) {
-  return trace.flatMap((line, index) => {
-    if (EXCHANGE.test(line)) return [];
-    const next = trace[index + 1] ?? "";
-    return el("li", {}, EXCHANGE.test(next) ? el("details", {}, el("summary", {}, line), el("code", {}, next)) : line);
-  });
-}
-
-function labelOf(step) {
-  return step.do.length > 0 ? describeActs(step.do) : "Check again";
+function makeEvent({ text, exchange }) {
+  return el("li", {}, exchange ? el("details", {}, el("summary", {}, text), el("code", {}, exchange)) : text);
 }
 
 function makeQuestion({ text, answers, right, because }, goOn) {

@@ -110,7 +110,7 @@ async function resetClients() {
   await setClientsAck("quorum");
   const other = await playStep(END_OTHER_CLUSTER);
   return [
-    other.json?.trace?.includes("The second cluster has ended.") && "the second cluster has ended",
+    other.json?.events?.some(({ otherCluster }) => otherCluster === "end") && "the second cluster has ended",
     before === "none" && "the clients write again",
     !["none", "quorum"].includes(before) && "the clients write with ack=quorum",
   ].filter(Boolean);

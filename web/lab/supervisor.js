@@ -21,6 +21,11 @@ export async function askAround(path, options = {}) {
   }
 }
 
+/** Asks what a step, such as "2-leader-fails/2", would do now. */
+export function labelOf(step) {
+  return ask(anyMember(), `/v1/lab/lessons/${step}`, { quiet: true, timeoutMs: ANSWER_TIMEOUT_MS });
+}
+
 /** Plays a step, such as "2-leader-fails/2". The same attempt is played only once. */
 export function playStep(step, options = {}) {
   const attempt = crypto.getRandomValues(new Uint32Array(1))[0];

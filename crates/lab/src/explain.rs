@@ -7,24 +7,28 @@
 use std::fmt;
 use std::time::Duration;
 
+use serde::Serialize;
 use serde_json::Value;
 
-use crate::lessons::Request;
+use crate::lessons::{OtherCluster, Request};
 
 /// A shorter wait for a result is not mentioned, because the reader does not notice it.
 const NOTICEABLE: Duration = Duration::from_millis(500);
 
 /// One thing that happened in a step.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Event {
     pub text: String,
     /// The request and the response behind the text: `GET /key/name at node-2: 200 {...}`.
     pub exchange: Option<String>,
+    /// The change of the second cluster, if there was one.
+    pub other_cluster: Option<OtherCluster>,
 }
 
 impl From<String> for Event {
     fn from(text: String) -> Self {
-        Self { text, exchange: None }
+        Self { text, exchange: None, other_cluster: None }
     }
 }
 
@@ -52,7 +56,7 @@ impl Exchange {
         };
         let text =
             text.strip_prefix("the ").map_or_else(|| format!("{text}."), |rest| format!("The {rest}."));
-        Event { text, exchange: Some(self.to_string()) }
+        Event { text, exchange: Some(self.to_string()), other_cluster: None }
     }
 
     fn meaning(&self) -> String {

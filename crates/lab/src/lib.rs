@@ -10,6 +10,7 @@
 //!
 //! [`grade`] breaks a student's own node instead, from outside.
 
+mod cast;
 pub mod cluster;
 mod election;
 pub mod explain;
@@ -30,6 +31,7 @@ use serde_json::json;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
+use self::cast::Cast;
 use self::election::ElectionSwitch;
 use self::lessons::{Lesson, LessonStep};
 use self::player::{Explained, Player};
@@ -41,6 +43,7 @@ pub use bellwether_lessons as lessons;
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Laboratory {
     player: Arc<Mutex<Playing>>,
+    cast: Cast,
     election: Arc<ElectionSwitch>,
     other_cluster: watch::Receiver<Option<Comparison>>,
     workload: Workload,
@@ -88,9 +91,9 @@ impl Laboratory {
         let (workload, working) = Workload::start(client.clone());
         let election = Arc::new(ElectionSwitch::new(socket.to_owned(), client.clone(), election));
         let player = Player::new(socket.to_owned(), client, workload.clone());
-        let other_cluster = player.comparison();
+        let (cast, other_cluster) = (player.cast(), player.comparison());
         let player = Arc::new(Mutex::new(Playing { player, played: VecDeque::new() }));
-        Self { player, election, other_cluster, workload, _working: working }
+        Self { player, cast, election, other_cluster, workload, _working: working }
     }
 
     /// The flags of `bellwether serve` that the current lesson needs, each followed by its value.
@@ -123,8 +126,25 @@ impl Laboratory {
                 }
             };
 
+            let done = played.map(|events| Done {
+                events: events.iter().map(|event| json!(event)).collect(),
+                text: player::lines(events).join("\n"),
+                ..Done::default()
+            });
             // The client may have disconnected.
-            let _ = reply.send(played.map(|events| player::lines(events).join("\n").into()));
+            let _ = reply.send(done);
+        });
+    }
+
+    /// Says what a step such as `2-leader-fails/2` would do now, with the names of the nodes.
+    pub fn label(&self, what: &str, reply: oneshot::Sender<Reply>) {
+        let Some(Order::Step(step)) = Order::parse(what) else {
+            return drop(reply.send(Err(format!("unknown step {what}"))));
+        };
+        let cast = self.cast.clone();
+        tokio::spawn(async move {
+            // The client may have disconnected.
+            let _ = reply.send(Ok(cast.label(&step).await.into()));
         });
     }
 

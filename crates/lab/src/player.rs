@@ -4,12 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_base::env::supervisor::{self, Done, NodeAction, NodeProcess, ProcessState};
+use bellwether_base::env::supervisor::{self, Done, NodeAction, ProcessState};
 use bellwether_client::{Ack, Client, NodeStatus};
 use http::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::cast::Cast;
 use crate::explain::{self, Event, Exchange, Leadership};
 use crate::lessons::{Act, Expect, LessonStep, OtherCluster, Request};
 use crate::two_leaders::{Comparison, TwoLeaders};
@@ -27,8 +28,7 @@ pub struct Player {
     /// Connects to all nodes.
     client: Client,
     workload: Workload,
-    /// The name of the node that led before the last fault.
-    old_leader: Option<String>,
+    cast: Cast,
     /// The second cluster, which runs only while a lesson needs it.
     two_leaders: Option<TwoLeaders>,
     comparison: watch::Sender<Option<Comparison>>,
@@ -67,10 +67,10 @@ async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -
 impl Player {
     pub fn new(socket: PathBuf, client: Client, workload: Workload) -> Self {
         Self {
+            cast: Cast::new(&socket, client.clone()),
             socket,
             client,
             workload,
-            old_leader: None,
             two_leaders: None,
             comparison: watch::Sender::default(),
             last_leadership: None,
@@ -81,6 +81,11 @@ impl Player {
     /// The state of the experiment with two leaders, which can be read while a step runs.
     pub(crate) fn comparison(&self) -> watch::Receiver<Option<Comparison>> {
         self.comparison.subscribe()
+    }
+
+    /// The roles of the nodes, which can be read while a step runs.
+    pub(crate) fn cast(&self) -> Cast {
+        self.cast.clone()
     }
 
     /// Like [`Player::play_and_explain`], with one line of text for each event and each request.
@@ -143,21 +148,21 @@ impl Player {
             Act::Heal(_) => self.heal().await,
             Act::Request(request) => return self.request_until_applied(request).await,
             Act::WorkloadAck(ack) => self.set_ack(ack).await,
-            Act::OtherCluster(change) => self.change_other_cluster(*change).await,
+            Act::OtherCluster(change) => return self.change_other_cluster(*change).await,
         };
         text.map(Event::from)
     }
 
     /// Asks `up` to change a node's process.
-    async fn control(&mut self, action: NodeAction, node: &str) -> Result<String, String> {
+    async fn control(&self, action: NodeAction, node: &str) -> Result<String, String> {
         let begins = matches!(action, NodeAction::Start | NodeAction::Resume);
-        if begins && self.processes().await?.iter().all(|node| node.state == ProcessState::Running) {
+        if begins && self.cast.processes().await?.iter().all(|node| node.state == ProcessState::Running) {
             // The user was faster, with the buttons of the nodes.
             return Ok("All nodes are already running.".to_owned());
         }
         let node = self.find(node).await?;
         if !begins {
-            self.note_leader().await;
+            self.cast.note_leader().await;
         }
         ask_up(&self.socket, action, node.clone()).await?;
         let what = match action {
@@ -173,74 +178,33 @@ impl Player {
 
     /// The current leader, which is also remembered for the time when no node leads.
     async fn leadership(&mut self) -> Option<Leadership> {
-        let NodeStatus { node_id: node, term, .. } = self.leader().await?;
+        let NodeStatus { node_id: node, term, .. } = self.cast.leader().await?;
         Some(self.last_leadership.insert(Leadership { node, term }).clone())
-    }
-
-    async fn note_leader(&mut self) {
-        if let Some(leader) = self.leader().await {
-            self.old_leader = Some(leader.node_id);
-        }
-    }
-
-    /// The nodes that answer, with their URLs.
-    async fn nodes(&self) -> Vec<(String, NodeStatus)> {
-        self.client.status().await.into_iter().filter_map(|(url, status)| Some((url, status.ok()?))).collect()
-    }
-
-    /// The leader in the newest term. An older leader may not know yet that it has been replaced.
-    async fn leader(&self) -> Option<NodeStatus> {
-        let nodes = self.nodes().await.into_iter().map(|(_, status)| status);
-        nodes.filter(NodeStatus::leads).max_by_key(|status| status.term)
     }
 
     /// Returns the name of a node to which a lesson refers, such as a follower or the old leader.
     async fn find(&self, node: &str) -> Result<String, String> {
-        let old = || self.old_leader.clone().ok_or_else(|| "there was no earlier leader".to_owned());
-        let follower = async |place: usize| {
-            let mut nodes = self.nodes().await;
-            nodes.sort_by(|a, b| a.1.node_id.cmp(&b.1.node_id));
-            let followers = nodes.into_iter().filter(|(_, status)| !status.leads());
-            let name = followers.map(|(_, status)| status.node_id).nth(place);
-            name.ok_or_else(|| "there are not enough followers".to_owned())
-        };
-        match node {
-            // After a fault, it takes a moment until there is one.
-            "leader" => found_in_time(|| self.leader())
-                .await
-                .map(|leader| leader.node_id)
-                .ok_or_else(|| "there is no leader".to_owned()),
-            "old leader" => old(),
-            "dead node" => self.dead_node().await,
-            "follower" => follower(0).await,
-            "other follower" => follower(1).await,
-            name => Ok(name.to_owned()),
+        if node != "leader" {
+            return self.cast.find(node).await;
         }
-    }
-
-    async fn processes(&self) -> Result<Vec<NodeProcess>, String> {
-        let request = supervisor::Request::new(NodeAction::List, String::new());
-        Ok(supervisor::ask(&self.socket, &request).await.map_err(|error| error.to_string())??.nodes)
-    }
-
-    async fn dead_node(&self) -> Result<String, String> {
-        let dead = self.processes().await?.into_iter().find(|node| node.state == ProcessState::Ended);
-        dead.map(|node| node.node_id).ok_or_else(|| "all nodes are running".to_owned())
+        // After a fault, it takes a moment until there is one.
+        let leader = found_in_time(|| self.cast.leader()).await;
+        leader.map(|leader| leader.node_id).ok_or_else(|| "there is no leader".to_owned())
     }
 
     /// Returns the URL of a node. Waits for a node that has just started.
     async fn url_of(&self, node: &str) -> Result<String, String> {
         let name = &self.find(node).await?;
         let look =
-            || async move { self.nodes().await.into_iter().find(|(_, status)| status.node_id == *name) };
+            || async move { self.cast.nodes().await.into_iter().find(|(_, status)| status.node_id == *name) };
         let found = found_in_time(look).await;
         found.map(|(url, _)| url).ok_or_else(|| format!("{name} does not answer"))
     }
 
-    async fn isolate(&mut self, node: &str) -> Result<String, String> {
+    async fn isolate(&self, node: &str) -> Result<String, String> {
         let (name, url) = (self.find(node).await?, self.url_of(node).await?);
-        self.note_leader().await;
-        let others = self.nodes().await.into_iter().map(|(_, status)| status.node_id);
+        self.cast.note_leader().await;
+        let others = self.cast.nodes().await.into_iter().map(|(_, status)| status.node_id);
         for other in others.filter(|other| *other != name) {
             self.put(&url, &other, r#"{"send":{"cut":true},"receive":{"cut":true}}"#).await?;
         }
@@ -248,7 +212,7 @@ impl Player {
     }
 
     async fn delay(&self, delay_ms: u64) -> Result<String, String> {
-        let nodes = self.nodes().await;
+        let nodes = self.cast.nodes().await;
         for (url, from) in &nodes {
             for (_, to) in nodes.iter().filter(|(_, to)| to.node_id != from.node_id) {
                 self.put(url, &to.node_id, &format!(r#"{{"send":{{"delayMs":{delay_ms}}}}}"#)).await?;
@@ -266,7 +230,7 @@ impl Player {
     }
 
     async fn heal(&self) -> Result<String, String> {
-        for (url, _) in self.nodes().await {
+        for (url, _) in self.cast.nodes().await {
             let reply = self.client.exchange(&url, Method::DELETE, "/v1/lab/network", String::new()).await;
             reply.map_err(|error| error.to_string())?;
         }
@@ -287,8 +251,8 @@ impl Player {
 
     async fn request(&mut self, request: &Request) -> Result<&Exchange, String> {
         let Request { node, method, path, body } = request;
-        if path.starts_with("/v1/lab/") {
-            self.note_leader().await;
+        if request.is_fault() {
+            self.cast.note_leader().await;
         }
         let (name, url) = match &self.two_leaders {
             Some(other) if node == "other cluster" => ("the second cluster".to_owned(), other.url()),
@@ -300,15 +264,18 @@ impl Player {
         Ok(self.last_exchange.insert(Exchange { request: request.clone(), node: name, status, response }))
     }
 
-    async fn change_other_cluster(&mut self, change: OtherCluster) -> Result<String, String> {
+    async fn change_other_cluster(&mut self, change: OtherCluster) -> Result<Event, String> {
+        let changed = |text: String| Event { text, exchange: None, other_cluster: Some(change) };
         let done = match (change, &self.two_leaders) {
             (OtherCluster::Start, _) => {
                 self.end_other_cluster().await;
                 let other = TwoLeaders::start(self.client.clone(), PATIENCE, self.comparison.clone()).await?;
                 let url = self.two_leaders.insert(other).url();
-                return Ok(format!("The second cluster is running at {url}, with a leader of its own."));
+                return Ok(changed(format!(
+                    "The second cluster is running at {url}, with a leader of its own."
+                )));
             }
-            (OtherCluster::End, None) => "There is no second cluster.",
+            (OtherCluster::End, None) => return Ok("There is no second cluster.".to_owned().into()),
             (_, None) => return Err("the second cluster is not running".to_owned()),
             (OtherCluster::Disconnect, Some(other)) => {
                 other.connect(false);
@@ -323,7 +290,7 @@ impl Player {
                 "The second cluster has ended."
             }
         };
-        Ok(done.to_owned())
+        Ok(changed(done.to_owned()))
     }
 
     async fn end_other_cluster(&mut self) {
@@ -390,7 +357,7 @@ impl Player {
         let name = self.leadership().await.map(|leader| leader.node);
         let is_there = match wanted {
             "nobody" => name.is_none(),
-            "another" => name.is_some() && name != self.old_leader,
+            "another" => name.is_some() && name != self.cast.old_leader(),
             "leader" => name.is_some(),
             node => name == Some(self.find(node).await?),
         };

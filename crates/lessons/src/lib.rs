@@ -4,6 +4,8 @@
 //! The files in `lessons/` are part of the program. The web page shows them, and `bellwether lab` plays them.
 //! `bellwether lab check` tests that they still have the expected results.
 
+mod label;
+
 use include_dir::{Dir, File, include_dir};
 use serde::{Deserialize, Serialize};
 

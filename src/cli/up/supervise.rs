@@ -242,12 +242,13 @@ impl Supervisor {
                 return self.send_replies(vec![reply], self.slots.len() - 1, done, request.awaits_ready);
             }
             NodeAction::List => return drop(reply.send(Ok(self.list()))),
-            NodeAction::Play | NodeAction::Judge => {
+            NodeAction::Play | NodeAction::Label | NodeAction::Judge => {
                 let Some(lab) = &self.lab else {
                     return drop(reply.send(Err("this needs `bellwether up --lab`".to_owned())));
                 };
                 return match request.action {
                     NodeAction::Play => lab.play(&request.node, reply),
+                    NodeAction::Label => lab.label(&request.node, reply),
                     _ => drop(reply.send(Ok(lab.findings()))),
                 };
             }

@@ -40,6 +40,9 @@ pub enum NodeAction {
     /// Play a step of a lesson instead, such as `kill-the-leader/2`
     #[value(skip)]
     Play,
+    /// Say what a step of a lesson would do now
+    #[value(skip)]
+    Label,
     /// Return the findings of the laboratory's checker
     #[value(skip)]
     Judge,
@@ -99,6 +102,8 @@ pub struct Done {
     pub nodes: Vec<NodeProcess>,
     /// The findings of the checker, if the request asked for them.
     pub findings: Value,
+    /// The events of a lesson's step, if the request played one.
+    pub events: Vec<Value>,
 }
 
 impl From<String> for Done {

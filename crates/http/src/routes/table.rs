@@ -447,6 +447,12 @@ routes! { |request, body, scrape|
         untyped(),
         lab::lessons::list(request);
 
+    LabLabel: GET "/v1/lab/lessons/{step}" [],
+        fault("what a step of a lesson would do"),
+        READ,
+        untyped(),
+        Box::pin(lab::lessons::label(request)).await;
+
     LabPlay: POST "/v1/lab/lessons/{step}" [],
         fault("plays a step of a lesson"),
         PLAIN.forwarding(Never),

@@ -1,6 +1,8 @@
 //! `/v1/lab/lessons` and `/v1/lab/verdict`: guided tours on a cluster that `bellwether up --lab` runs, and
 //! the findings of its checker. The process of `bellwether up` plays the steps.
 
+use std::collections::BTreeMap;
+
 use http::StatusCode;
 use serde::Serialize;
 use serde_json::json;
@@ -18,6 +20,8 @@ struct NamedLesson {
     name: String,
     /// Whether this cluster has the election policy that the lesson needs.
     fits: bool,
+    /// What each step does, with roles in place of the nodes' names.
+    labels: Vec<String>,
     #[serde(flatten)]
     lesson: Lesson,
 }
@@ -28,10 +32,17 @@ pub fn list(request: &Request<'_>) -> ApiResult {
     let find = |name: String| {
         let lesson = Lesson::named(&name)?;
         let fits = lesson.election().is_none_or(|wanted| wanted == election);
-        Some(NamedLesson { name, fits, lesson })
+        let labels = lesson.steps.iter().map(|step| step.label(&BTreeMap::new())).collect();
+        Some(NamedLesson { name, fits, labels, lesson })
     };
     let lessons: Vec<NamedLesson> = lessons::names().into_iter().filter_map(find).collect();
     Ok(reply::json(StatusCode::OK, &json!({"lessons": lessons})))
+}
+
+/// Says what a step, such as `2-leader-fails/2`, would do now.
+pub async fn label(request: &Request<'_>) -> ApiResult {
+    let done = ask(request, NodeAction::Label, &request.name()?).await?;
+    Ok(reply::json(StatusCode::OK, &json!({"label": done.text})))
 }
 
 /// Plays one step, such as `2-leader-fails/2/17`, and answers when the step's promise has come true. The
@@ -39,8 +50,8 @@ pub fn list(request: &Request<'_>) -> ApiResult {
 /// the node that was asked first, and then the client asks another node.
 pub async fn play(request: &Request<'_>) -> ApiResult {
     let done = ask(request, NodeAction::Play, &request.name()?).await?;
-    let events: Vec<&str> = done.text.lines().collect();
-    Ok(reply::json(StatusCode::OK, &json!({"trace": events})))
+    let trace: Vec<&str> = done.text.lines().collect();
+    Ok(reply::json(StatusCode::OK, &json!({"trace": trace, "events": done.events})))
 }
 
 pub async fn verdict(request: &Request<'_>) -> ApiResult {
