@@ -1,5 +1,5 @@
 // Starts the page: which screen is shown, and when it is drawn.
-// The address's #hash names the screen, and on the second one also the open key: #keys/user%2Falice.
+// The address's #hash names the screen, which reads the rest of it itself: #keys/user%2Falice.
 
 import { anyMember, isReached, members, on, start } from "./shared/cluster.js";
 import { setText } from "./shared/dom.js";
@@ -32,7 +32,7 @@ const screens = {
 const labLink = document.querySelector('nav a[href="#lab"]');
 
 function route() {
-  const [wanted, ...rest] = location.hash.slice(1).split("/");
+  const [wanted] = location.hash.slice(1).split(/[/?]/);
   // "#main" is where the link for keyboards leads.
   if (wanted === "main") return;
   const name = wanted in screens && !(wanted === "lab" && labLink.hidden) ? wanted : "cluster";
@@ -42,7 +42,7 @@ function route() {
     else link.removeAttribute("aria-current");
   }
   shown = screens[name];
-  shown.open?.(decodeURIComponent(rest.join("/")));
+  shown.open?.();
   draw();
 }
 

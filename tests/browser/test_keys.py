@@ -1,8 +1,9 @@
-"""The second screen: keys are read, written, compared and brought back."""
+"""The Keys screen: keys are found, read, written, compared and brought back."""
 
 import base64
 import datetime
 import re
+import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
@@ -21,7 +22,24 @@ def store(page, value):
 
 def reply(page):
     """The newest one."""
-    return expect(page.get_by_label("Replies").get_by_role("listitem").first)
+    return expect(page.get_by_label("Replies").locator("li").first)
+
+
+def rows(page):
+    return page.get_by_role("listbox").get_by_role("option")
+
+
+def row(page, name):
+    return rows(page).filter(has=page.get_by_text(name, exact=True))
+
+
+def names(page):
+    return page.locator(".key-name")
+
+
+def press(page, *keys):
+    for key in keys:
+        page.keyboard.press(key)
 
 
 def test_a_new_key_is_stored_and_read_from_another_member(page, cluster):
@@ -30,10 +48,13 @@ def test_a_new_key_is_stored_and_read_from_another_member(page, cluster):
     store(page, '"blue"')
     reply(page).to_contain_text("on the disk of")
     assert cluster.get("new/color") == "blue"
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    page.get_by_text("Request options").click()
     page.get_by_role("combobox", name="Member").select_option(cluster.follower())
     page.get_by_role("button", name="New key").click()
-    page.get_by_role("button", name="new/").click()
-    page.get_by_role("button", name="color").click()
+    expect(page.get_by_label("Key", exact=True)).to_be_focused()
+    row(page, "new/").click()
+    row(page, "color").click()
     expect(page.get_by_label("Value")).to_have_value('"blue"')
 
 
@@ -78,18 +99,19 @@ def test_a_key_is_deleted_once_somebody_has_said_so(page, cluster):
     page.get_by_role("button", name="Delete", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(page.get_by_role("heading", name="New key")).to_be_visible()
-    expect(page.get_by_role("button", name=re.compile("^old"))).to_have_count(0)
+    expect(row(page, "old")).to_have_count(0)
     assert cluster.get("old") is None
 
 
 @pytest.mark.expects("status of 503")
 def test_a_follower_that_is_asked_alone_refuses_to_write(page, cluster):
     page.goto(f"{cluster.url}/#keys")
+    page.get_by_text("Request options").click()
     page.get_by_role("combobox", name="Member").select_option(cluster.follower())
     page.get_by_label("do not forward writes").check()
     page.get_by_label("Key", exact=True).fill("alone")
     store(page, "1")
-    reply(page).to_contain_text("Not the leader")
+    expect(page.get_by_text("The key was not saved: Not the leader")).to_be_visible()
     reply(page).to_contain_text("outcome not applied")
     assert cluster.get("alone") is None
     page.get_by_label("do not forward writes").uncheck()
@@ -130,7 +152,7 @@ def test_a_folder_is_exported_deleted_and_imported(page, cluster, tmp_path):
     cluster.put("folder/b/c", "text")
     cluster.put("folders", "stays")
     page.goto(f"{cluster.url}/#keys")
-    page.get_by_role("button", name="folder/").click()
+    row(page, "folder/").click()
     with page.expect_download() as download:
         page.get_by_role("button", name="Export").click()
     file = tmp_path / download.value.suggested_filename
@@ -165,3 +187,178 @@ def test_a_folder_whose_name_fits_into_no_url_is_listed(page, cluster):
     page.get_by_label("Prefix").fill("wide/")
     expect(page.locator(".keys small")).to_have_text(["120 keys"])
     cluster.run("del", "--prefix", "wide/")
+
+
+LONG_NAMES = {
+    "end": ["x" * 199 + end for end in "abc"],
+    "middle": ["x" * 100 + middle + "x" * 99 for middle in "abc"],
+    # The second and the fifth name differ from their neighbours in the same way.
+    "twice": ["x" * 60 + first + "x" * 80 + second + "x" * 58 for first in "ab" for second in "abc"],
+    "length": ["x" * length for length in (100, 199, 200, 201)],
+    "emoji": ["x" + "🐑" * 50 + middle + "🐑" * 50 for middle in "🐐🐏"],
+    "markup": ["<img src=x onerror=alert(1)>" * 7 + end for end in "ab"],
+}
+
+
+@pytest.mark.parametrize("kind", LONG_NAMES)
+def test_long_names_stay_distinguishable(page, cluster, kind):
+    keys = sorted(f"long-{kind}/{name}" for name in LONG_NAMES[kind])
+    for key in keys:
+        cluster.put(key, 1)
+    page.goto(f"{cluster.url}/#keys?prefix=long-{kind}/")
+    expect(names(page)).to_have_count(len(keys))
+    shown = names(page).all_inner_texts()
+    assert len(set(shown)) == len(keys)
+    assert all(len(name) <= 60 and name.isprintable() for name in shown), shown
+    assert names(page).evaluate_all("all => all.every(name => name.scrollWidth <= name.clientWidth)")
+    rows(page).last.click()
+    expect(page.get_by_role("heading", name=keys[-1], exact=True)).to_be_visible()
+    expect(page.locator("img")).to_have_count(0)
+
+
+def test_a_folder_has_a_url(page, cluster):
+    for key in ["site/eu/paris", "site/us/austin"]:
+        cluster.put(key, key)
+    page.goto(f"{cluster.url}/#keys")
+    row(page, "site/").click()
+    row(page, "eu/").click()
+    expect(page).to_have_url(f"{cluster.url}/#keys?prefix=site/eu/")
+    page.reload()
+    row(page, "paris").click()
+    expect(page).to_have_url(f"{cluster.url}/#keys/site%2Feu%2Fparis")
+    page.get_by_label("Value").fill('"a draft"')
+    page.get_by_role("button", name="site/", exact=True).click()
+    page.get_by_label("flat list").check()
+    expect(names(page)).to_have_text(["eu/paris", "us/austin"])
+    expect(page.get_by_label("Value")).to_have_value('"a draft"')
+
+    page.reload()
+    expect(names(page)).to_have_text(["eu/paris", "us/austin"])
+    expect(page.get_by_label("Value")).to_have_value('"site/eu/paris"')
+    for listed in [["eu/", "us/"], ["paris"], ["paris"], ["eu/", "us/"]]:
+        page.go_back()
+        expect(names(page)).to_have_text(listed)
+    expect(page.get_by_role("heading", name="New key")).to_be_visible()
+    page.go_forward()
+    expect(names(page)).to_have_text(["paris"])
+    expect(page.get_by_label("Prefix")).to_have_value("site/eu/")
+
+
+def test_a_typed_prefix_is_one_entry_in_the_history(page, cluster):
+    cluster.put("typed/a", 1)
+    page.goto(f"{cluster.url}/#keys")
+    for prefix in ["t", "typ", "typed/"]:
+        page.get_by_label("Prefix").fill(prefix)
+        expect(page).to_have_url(f"{cluster.url}/#keys?prefix={prefix}")
+    page.go_back()
+    expect(page).to_have_url(f"{cluster.url}/#keys")
+    expect(page.get_by_label("Prefix")).to_have_value("")
+
+
+@pytest.mark.parametrize("folder", ["a b+c", "100%", "?prefix=x&flat", "#", "..", "two\nlines", "<b>é"])
+def test_any_name_survives_in_a_url(page, cluster, folder):
+    key = f"odd/{folder}/key"
+    cluster.put(key, "found")
+    page.goto(f"{cluster.url}/#keys/{urllib.parse.quote(key, safe='')}")
+    expect(page.get_by_label("Value")).to_have_value('"found"')
+    page.get_by_role("button", name="New key").click()
+    page.reload()
+    expect(names(page)).to_have_text(["key"])
+
+
+@pytest.mark.parametrize("key", ["hand/written", "hand/what?now", "hand/100%"])
+def test_a_link_that_was_written_by_hand_opens_its_key(page, cluster, key):
+    cluster.put(key, 1)
+    open_key(page, cluster, key)
+    expect(row(page, key.removeprefix("hand/"))).to_have_attribute("aria-selected", "true")
+
+
+def test_expert_controls_are_folded_away_but_their_effects_are_not(page, cluster):
+    cluster.put("expert", 1)
+    open_key(page, cluster, "expert")
+    for label in ["Member", "Consistency", "Acknowledgement", "do not forward", "If-Match", "Replies"]:
+        expect(page.locator(".expert").get_by_label(label).first).to_be_hidden()
+    options = page.locator("summary", has_text="Request options")
+    options.click()
+    page.get_by_label("Acknowledgement").select_option("all")
+    page.get_by_label("If-Match").uncheck()
+    options.click()
+    expect(options).to_have_text("Request options ack=all · unconditional writes")
+
+    page.get_by_label("Value").fill("3")
+    cluster.put("expert", 2)
+    store(page, "3")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert cluster.get("expert") == 3
+    page.get_by_text("Recent requests").click()
+    expect(page.get_by_text(re.compile("curl .*ack=all"))).to_be_visible()
+
+
+@pytest.mark.expects("status of 504")
+def test_a_write_without_a_response_is_not_called_a_failure(page, cluster):
+    cluster.put("doubt", 1)
+    open_key(page, cluster, "doubt")
+    page.route("**/key/doubt?ack=*", lambda route: route.fulfill(status=504, json={"error": "T", "outcome": "unknown"}))
+    store(page, "2")
+    expect(page.get_by_text("The key may or may not have been saved")).to_be_visible()
+
+
+def put_many(cluster, folder, count):
+    puts = [{"put": f"{folder}{number:03}", "value": number} for number in range(count)]
+    assert cluster.ask("POST", "/v1/txn?forward=true", {"then": puts})[0] == 200
+
+
+def test_the_list_is_one_tab_stop(page, cluster):
+    put_many(cluster, "tabs/", 120)
+    page.goto(f"{cluster.url}/#keys/tabs%2F050")
+    expect(rows(page)).to_have_count(100)
+    page.get_by_role("button", name="tabs/", exact=True).focus()
+    press(page, "Tab")
+    expect(row(page, "050")).to_be_focused()
+    for key, name in [("ArrowDown", "051"), ("End", "099"), ("ArrowDown", "099"), ("PageUp", "089"), ("Home", "000")]:
+        press(page, key)
+        expect(row(page, name)).to_be_focused()
+        expect(row(page, name)).to_be_in_viewport()
+    # Next, and the four buttons of the folder.
+    press(page, *["Tab"] * 6)
+    expect(page.get_by_label("Value")).to_be_focused()
+
+    page.get_by_role("button", name="Next").press("Enter")
+    expect(row(page, "100")).to_be_focused()
+
+
+# The page may look at the deleted key once more.
+@pytest.mark.expects("status of 404")
+def test_a_key_is_found_changed_and_deleted_with_the_keyboard(page, cluster):
+    for key in ["board/a/x", "board/b/x", "board/b/y", "board/b/z"]:
+        cluster.put(key, 1)
+    page.goto(f"{cluster.url}/#keys")
+    page.get_by_label("Prefix").fill("board/")
+    walk = [("ArrowDown", "a/"), ("ArrowDown", "b/"), ("Enter", "x"), ("ArrowLeft", "b/"), ("ArrowRight", "x")]
+    for key, name in [*walk, ("ArrowDown", "y")]:
+        press(page, key)
+        expect(row(page, name)).to_be_focused()
+
+    press(page, "Enter")
+    expect(page.get_by_label("Value")).to_be_focused()
+    press(page, "Control+a", "2", "Control+Enter")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert cluster.get("board/b/y") == 2
+    press(page, "Escape")
+    expect(row(page, "y")).to_be_focused()
+
+    page.get_by_role("button", name="Delete", exact=True).press("Enter")
+    page.get_by_role("dialog").get_by_role("button", name="Delete").press("Enter")
+    expect(row(page, "z")).to_be_focused()
+
+
+def test_the_focus_stays_in_a_list_that_others_change(page, cluster):
+    put_many(cluster, "live/", 4)
+    page.goto(f"{cluster.url}/#keys?prefix=live/")
+    row(page, "002").focus()
+    for deleted, focused in [("000", "002"), ("002", "003"), ("003", "001")]:
+        cluster.run("del", f"live/{deleted}")
+        expect(row(page, deleted)).to_have_count(0)
+        expect(row(page, focused)).to_be_focused()
+    cluster.run("del", "live/001")
+    expect(page.get_by_label("Prefix")).to_be_focused()

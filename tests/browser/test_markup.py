@@ -34,6 +34,7 @@ def test_hostile_names_and_values_stay_text(page, poisoned):
         expect(page.get_by_role("heading", name=text, exact=True)).to_be_visible()
         page.get_by_text("History: 2 versions").click()
         expect(page.locator(".versions > li").first).to_contain_text(text)
+        page.get_by_label("Prefix").fill("")
         page.get_by_label("flat list").check()
         expect(page.locator(".keys").get_by_text(text, exact=True)).to_be_visible()
         assert has_no_markup(page)

@@ -3,15 +3,19 @@
 // and a folder is skipped as soon as it is known, however much is in it.
 
 import { el, plural, reconcile, setText, visible } from "../shared/dom.js";
-import { folderOf, makeFolderButtons } from "./folder.js";
 import { ask, nextPage, why } from "../shared/http.js";
-import { mayReadAll, readablePrefix } from "../shared/rights.js";
+import { mayReadAll } from "../shared/rights.js";
+import { makeFolderButtons } from "./folder.js";
+import { makeList } from "./list.js";
+import { folderOf, shorten } from "./names.js";
 
 const PAGE = 100;
 /** How many requests one page of folders may take. */
 const MAX_STEPS = 12;
 /** A folder with a longer name is not skipped. A request's head has 64 KiB, and a character can take nine in a URL. */
 const MAX_START = 4096;
+/** The pause after which a typed prefix is applied. */
+const TYPING_MS = 200;
 
 /** The first key after a folder. The name of the folder ends with a slash. */
 function behindFolder(folder) {
@@ -73,8 +77,22 @@ function readFolders({ keys, count, more, ...place }, prefix, rows) {
   return { next: nextPage(place), skipped: null };
 }
 
-/** `open(key)` is called for the key that the user selects. */
-export function makeBrowser(desk, open) {
+/**
+ * `go(change, how)` moves the screen to another place, as in keys.js, and then calls `show()` here. So every
+ * change of the prefix passes through the URL.
+ */
+export function makeBrowser(desk, go) {
+  let [prefix, isFlat] = ["", false];
+  let typing = null;
+  /** Where each page up to this one began. */
+  let starts = [{}];
+  let next = null;
+  /** Only the newest request may draw. */
+  let latest = 0;
+  let known = { node: null, revision: 0 };
+  /** What to do once the rows are drawn. A refresh may overtake the request that the user has caused. */
+  let afterDraw = null;
+
   const search = el("input", {
     type: "search",
     placeholder: "Prefix",
@@ -83,98 +101,96 @@ export function makeBrowser(desk, open) {
     autocomplete: "off",
     oninput: () => {
       clearTimeout(typing);
-      typing = setTimeout(() => show(search.value), 200);
+      typing = setTimeout(applyTyped, TYPING_MS);
+    },
+    // A button that is pressed next must act on the prefix that the field shows.
+    onblur: () => applyTyped(),
+    onkeydown: async ({ key, isComposing }) => {
+      if (isComposing || !["ArrowDown", "Enter"].includes(key)) return;
+      await applyTyped();
+      if (document.activeElement === search) list.focus();
     },
   });
-  const flat = el("input", { type: "checkbox", onchange: () => show(search.value) });
+  const flat = el("input", { type: "checkbox", onchange: () => go({ isFlat: flat.checked }) });
   const path = el("nav", { class: "crumbs", "aria-label": "Folder" });
-  const rows = el("ul", { class: "keys" });
+  const list = makeList(
+    (row, byKeyboard) => (row.folder ? enter(row.folder) : go({ key: row.key }, { edits: byKeyboard })),
+    () => {
+      const parent = folderOf(prefix.slice(0, -1));
+      if (prefix !== "" && mayReadAll(parent)) enter(parent, prefix);
+    },
+  );
   const state = el("p", { class: "quiet" });
   const back = el("button", { type: "button", hidden: true, onclick: () => turn(starts.slice(0, -1)) }, "Previous");
   const forth = el("button", { type: "button", hidden: true, onclick: () => turn([...starts, next]) }, "Next");
   const folderButtons = makeFolderButtons(
     desk,
-    () => search.value,
+    () => prefix,
     () => load(),
   );
-  let typing = null;
-  /** Where each page up to this one began. */
-  let starts = [{}];
-  let next = null;
-  /** Only the newest request may draw. */
-  let latest = 0;
-  let known = { node: null, revision: 0 };
-  let selected = null;
+
+  const applyTyped = () => {
+    if (typing === null) return;
+    clearTimeout(typing);
+    typing = null;
+    return go({ prefix: search.value }, { isTyped: true });
+  };
+
+  const focus = (name) => list.focus(name) || search.focus();
+
+  /** Opens a folder, and focuses its row `name`, or the first one. */
+  const enter = (folder, name) => {
+    if (folder === prefix) return focus();
+    afterDraw = () => isFocusFree() && focus(name);
+    go({ prefix: folder });
+  };
+  /** The user may have moved on to the editor while the rows were loading. */
+  const isFocusFree = () => document.activeElement === document.body || element.contains(document.activeElement);
 
   const turn = (to) => {
     starts = to;
-    return load();
-  };
-  const show = (prefix) => {
-    search.value = prefix;
-    return turn([{}]);
+    afterDraw = () => {
+      list.rewind();
+      // The first and the last page hide the button that was pressed.
+      if (isFocusFree() && (document.activeElement === document.body || document.activeElement.hidden)) focus();
+    };
+    load();
   };
 
   const load = async () => {
     folderButtons.update();
+    drawCrumbs();
     const node = desk.node();
     const request = ++latest;
     try {
-      const fetchRows = flat.checked ? fetchFlat : fetchFolders;
-      const page = await fetchRows(node, search.value, starts.at(-1));
+      const page = await (isFlat ? fetchFlat : fetchFolders)(node, prefix, starts.at(-1));
       if (request !== latest) return;
-      next = page.next;
-      drawRows(page, known.node === node ? known.revision : Infinity);
-      known = { node, revision: page.revision };
+      drawPage(page, known.node === node ? known.revision : Infinity);
+      known = { node, revision: page.revision, prefix };
     } catch (error) {
       if (request !== latest) return;
       // The rows of another prefix must not stay.
-      if (!mayReadAll(search.value)) drawRows({ rows: [] });
+      if (known.prefix !== prefix || !mayReadAll(prefix)) drawPage({ rows: [] });
       setText(state, `Cannot list the keys: ${error.message}`);
     }
+    afterDraw?.();
+    afterDraw = null;
   };
 
-  const drawRows = (page, before) => {
-    drawCrumbs();
-    const folder = folderOf(search.value);
-    // A row's name depends on the folder that it is shown in.
-    const keyOf = (row) => JSON.stringify([folder, row.folder, row.key]);
-    reconcile(
-      rows,
-      page.rows,
-      keyOf,
-      (row) => makeRow(row, folder),
-      (item, row) => {
-        const button = item.firstElementChild;
-        setText(button.lastElementChild, row.folder ? plural(row.count, "key") : visible(row.excerpt));
-        if (row.folder) return;
-        button.setAttribute("aria-current", String(row.key === selected));
-        // Keys that were written since the last look light up.
-        item.classList.toggle("fresh", row.revision > before);
-      },
-    );
+  const drawPage = (page, seen) => {
+    const hadFocus = list.hasFocus();
+    list.draw(page.rows, folderOf(prefix), seen);
+    if (hadFocus && page.rows.length === 0) search.focus();
+
+    next = page.next;
     back.hidden = starts.length === 1;
-    forth.hidden = !page.next;
-    setText(
-      state,
-      page.rows.length > 0 ? plural(page.count, "key") : search.value ? "No keys with this prefix." : "No keys yet.",
-    );
-  };
-
-  const makeRow = (row, folder) => {
-    const shown = row.folder ?? row.key;
-    const name = el("span", { class: "key-name" }, visible(shown.slice(folder.length) || shown));
-    const pick = () => (row.folder ? show(row.folder) : open(row.key));
-    const button = el("button", { type: "button", title: shown, onclick: pick }, name, el("small"));
-    if (row.keyEncoding) {
-      button.disabled = true;
-      button.title = "This key is not UTF-8 text. Clients of etcd can read it.";
-    }
-    return el("li", { class: row.folder ? "folder" : "key" }, button);
+    forth.hidden = !next;
+    const nothing = prefix ? "No keys with this prefix." : "No keys yet.";
+    setText(state, page.rows.length > 0 ? plural(page.count, "key") : nothing);
   };
 
   const drawCrumbs = () => {
-    const parts = search.value.split("/").slice(0, -1);
+    const parts = prefix.split("/").slice(0, -1);
     const crumbs = ["", ...parts.map((_, index) => `${parts.slice(0, index + 1).join("/")}/`)];
     path.hidden = crumbs.length === 1;
     reconcile(
@@ -182,35 +198,38 @@ export function makeBrowser(desk, open) {
       crumbs.filter(mayReadAll),
       (crumb) => `${crumb}/`,
       (crumb) => {
-        const name = crumb === "" ? "all keys" : `${crumb.split("/").at(-2)}/`;
-        return el("button", { type: "button", onclick: () => show(crumb) }, name);
+        const [name] = shorten([crumb === "" ? "all keys" : `${crumb.split("/").at(-2)}/`]);
+        return el("button", { type: "button", title: crumb || null, onclick: () => enter(crumb) }, visible(name));
       },
     );
   };
 
-  // A user who may read only some keys begins where they are.
-  addEventListener("bellwether-rights", () => {
-    if (search.value === "" && readablePrefix()) show(readablePrefix());
-    else folderButtons.update();
-  });
+  const element = el(
+    "div",
+    { class: "browser" },
+    el("div", { class: "filter" }, search, el("label", { class: "check" }, flat, "flat list")),
+    path,
+    list.element,
+    el("div", { class: "pages" }, state, back, forth),
+    folderButtons.element,
+  );
+  list.element.hidden = true;
+  addEventListener("bellwether-rights", folderButtons.update);
 
   return {
-    element: el(
-      "div",
-      { class: "browser" },
-      search,
-      el("label", { class: "check" }, flat, "flat list"),
-      path,
-      rows,
-      el("div", { class: "pages" }, state, back, forth),
-      folderButtons.element,
-    ),
+    element,
     load,
-    select(key) {
-      selected = key;
-      for (const button of rows.querySelectorAll(".key button")) {
-        button.setAttribute("aria-current", String(button.title === key));
-      }
+    focus,
+    async show(place) {
+      list.select(place.key);
+      if (place.prefix === prefix && place.isFlat === isFlat) return;
+      ({ prefix, isFlat } = place);
+      clearTimeout(typing);
+      typing = null;
+      if (search.value !== prefix) search.value = prefix;
+      flat.checked = isFlat;
+      starts = [{}];
+      await load();
     },
   };
 }

@@ -1,10 +1,10 @@
 // The open key: its value, a field to change it, and its history.
 // The editor follows the key while it is open, but never overwrites the text that the user is typing.
 
-import { askFirst } from "../shared/dialog.js";
+import { askFirst, tell } from "../shared/dialog.js";
 import { bytes, el, number, saveFile, setText } from "../shared/dom.js";
 import { makeHistory } from "./history.js";
-import { ask, sameCluster } from "../shared/http.js";
+import { ask, sameCluster, why } from "../shared/http.js";
 import { keyPath } from "./requests.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
 import { isJson, valueOf } from "./text.js";
@@ -13,8 +13,8 @@ import { makeTimeToLive } from "./ttl.js";
 /** Longer values are cut until the user asks for all: browsers are slow with long lines. */
 const CUT_AT = 20_000;
 
-/** `open(key)` shows another key, or none; `changed()` is called after each write. */
-export function makeEditor(desk, open, changed) {
+/** `open(key)` shows another key, or none. `changed()` is called after each write. `leave()` focuses the list. */
+export function makeEditor(desk, { open, changed, leave }) {
   /** The key, its value and its entity tag. They are null for a key that does not exist yet. */
   let key = null;
   let stored = null;
@@ -38,8 +38,7 @@ export function makeEditor(desk, open, changed) {
     "Not JSON: convert it to a JSON string",
   );
   const cut = el("p", { class: "notice", hidden: true });
-  const guard = el("input", { type: "checkbox", checked: true });
-  const guardText = el("span");
+  const saved = el("span", { class: "saved", role: "status" });
   const ttl = makeTimeToLive(desk.node);
   const save = el("button", { type: "submit", class: "primary to-write" }, "Save");
   const remove = el("button", { type: "button", class: "danger to-write", onclick: () => drop() }, "Delete");
@@ -52,7 +51,7 @@ export function makeEditor(desk, open, changed) {
 
   const form = el(
     "form",
-    { onsubmit: (event) => (event.preventDefault(), store(field.value)) },
+    { onsubmit: (event) => (event.preventDefault(), store(field.value)), oninput: () => setText(saved, "") },
     title,
     facts,
     notice,
@@ -60,12 +59,28 @@ export function makeEditor(desk, open, changed) {
     field,
     cut,
     quotes,
-    el("div", { class: "to-write" }, ttl.element, el("label", { class: "check" }, guard, guardText)),
-    el("div", { class: "buttons" }, save, remove, download),
+    el("div", { class: "to-write" }, ttl.element),
+    el("div", { class: "buttons" }, save, remove, download, saved),
   );
-  const element = el("div", { class: "editor", hidden: true }, form, history.element);
+  const element = el("div", { class: "editor", hidden: true, onkeydown: onKey }, form, history.element);
+
+  function onKey(event) {
+    if (event.isComposing) return;
+    if (event.key === "Escape") leave();
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !field.readOnly) {
+      event.preventDefault();
+      form.requestSubmit();
+    }
+  }
+
+  const focus = () => (key === null ? name : field).focus();
+  /** Keeps the focus in the editor when the control that had it has disappeared. */
+  const keepFocus = () => {
+    if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
+  };
 
   const tellNotice = (text, action) => {
+    setText(saved, "");
     notice.hidden = !text;
     notice.replaceChildren(...[text, action].filter(Boolean));
   };
@@ -80,10 +95,6 @@ export function makeEditor(desk, open, changed) {
     setText(title, isNew && key === null ? "New key" : key);
     nameField.hidden = key !== null;
     remove.hidden = download.hidden = facts.hidden = isNew;
-    setText(
-      guardText,
-      isNew ? "only if the key does not exist" : `only if the key has not changed (If-Match: ${etag})`,
-    );
     history.show(isNew ? null : { key, revision: stored.revision, version: stored.version, value: stored });
     if (isNew) return;
     const { kind, size, revision, version, createRevision } = stored;
@@ -104,7 +115,7 @@ export function makeEditor(desk, open, changed) {
       isCut
         ? `Showing the first ${bytes(CUT_AT)} of ${bytes(stored.size)}. `
         : "This value is not text. Download it to view it.",
-      isCut ? el("button", { type: "button", onclick: () => fill(true) }, "Show all") : "",
+      isCut ? el("button", { type: "button", onclick: () => (fill(true), keepFocus()) }, "Show all") : "",
     );
     checkText();
   };
@@ -139,7 +150,7 @@ export function makeEditor(desk, open, changed) {
       tellNotice(
         reply.status === 404
           ? "This key does not exist. Save a value to create it."
-          : "Cannot read the key: see the reply.",
+          : `Cannot read the key: ${why(reply)}`,
       );
     looked = desk.node().says?.revision ?? 0;
     draw();
@@ -166,8 +177,13 @@ export function makeEditor(desk, open, changed) {
     const type = kind === "json" ? "application/json" : "application/octet-stream";
     const headers = { "Content-Type": type, ...condition };
     const reply = await desk.request("PUT", target, { query: ttl.query(), headers, body: raw });
+    if (key !== (isNew ? null : target)) {
+      // The user has opened another key meanwhile.
+      return reply.ok ? changed() : tell(failure(reply, target, "saved"), false);
+    }
     if (reply.status === 412 && isNew) tellNotice("The key already exists. Nothing was saved.");
     else if (reply.status === 412) tellNotice("The key has changed. Nothing was saved.", reload());
+    else if (!reply.ok) tellNotice(failure(reply, "The key", "saved"));
     if (!reply.ok) return;
     ttl.reset();
     changed();
@@ -176,11 +192,14 @@ export function makeEditor(desk, open, changed) {
     // write is not known yet.
     const query = new URLSearchParams({ consistency: "stale", min_revision: reply.json.revision ?? 0 });
     await read(() => ask(desk.node(), `${keyPath(key)}?${query}`));
+    if (key !== target) return;
+    setText(saved, "Saved.");
+    keepFocus();
     if (isNew) open(key);
   };
 
   const condition = () => {
-    if (!guard.checked) return {};
+    if (!desk.isGuarded()) return {};
     return stored ? { "If-Match": etag, ...cluster } : { "If-None-Match": "*" };
   };
   const store = (text) => {
@@ -188,7 +207,7 @@ export function makeEditor(desk, open, changed) {
     return write(text, isText() ? "text" : "json", condition());
   };
   const putBack = ({ raw, kind }) => write(raw, kind, condition());
-  const reload = () => el("button", { type: "button", onclick: readAgain }, "Load the current value");
+  const reload = () => el("button", { type: "button", onclick: () => readAgain().then(keepFocus) }, "Load the current value");
 
   const drop = async () => {
     const sure = await askFirst({
@@ -198,11 +217,13 @@ export function makeEditor(desk, open, changed) {
       danger: true,
     });
     if (!sure) return;
-    const reply = await desk.request("DELETE", key, { headers: guard.checked ? condition() : {} });
+    const reply = await desk.request("DELETE", key, { headers: condition() });
     if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
+    else if (!reply.ok) tellNotice(failure(reply, "The key", "deleted"));
     if (!reply.ok) return;
-    changed();
     open(null);
+    leave();
+    changed();
   };
 
   /** Looks again when the member has applied something since. */
@@ -232,5 +253,12 @@ export function makeEditor(desk, open, changed) {
     draw();
     field.readOnly = save.disabled || isReader();
   });
-  return { element, show, follow };
+  return { element, show, follow, focus };
+}
+
+/** A write without a definite refusal may still take effect. */
+function failure(reply, subject, done) {
+  const { status, json } = reply;
+  const isRefused = json?.outcome ? json.outcome === "not_applied" : status >= 400 && status < 500;
+  return `${subject} ${isRefused ? "was not" : "may or may not have been"} ${done}: ${why(reply)}`;
 }

@@ -5,6 +5,7 @@ import { actionButton, perform } from "../shared/action.js";
 import { askFirst, tell } from "../shared/dialog.js";
 import { el, plural, saveFile } from "../shared/dom.js";
 import { ask, nextPage, sameCluster, why } from "../shared/http.js";
+import { folderOf } from "./names.js";
 import { revertAll } from "./revert.js";
 import { mayReadAll, mayWriteAll } from "../shared/rights.js";
 import { rawItems, rawMember, rawMembers } from "./text.js";
@@ -43,11 +44,6 @@ export function makeFolderButtons(desk, prefixOf, then) {
       remove.hidden = revert.hidden = !mayRead || !mayWrite || prefixOf() === "";
     },
   };
-}
-
-/** The folder of a prefix, with its slash. Names in files leave it out. */
-export function folderOf(prefix) {
-  return prefix.slice(0, prefix.lastIndexOf("/") + 1);
 }
 
 async function exportAll(prefix, desk) {

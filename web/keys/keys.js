@@ -1,43 +1,68 @@
-// The second screen: the keys on the left, the open one on the right, the replies below it.
+// The Keys screen: the list on the left, the open key on the right, and the controls for experts folded below it.
+// The URL holds the screen's place (address.js), so reload, Back and Forward restore the folder and the key.
 
-import { makeBrowser } from "./browse.js";
-import { makeDesk } from "./requests.js";
 import { el } from "../shared/dom.js";
+import { mayReadAll, readablePrefix } from "../shared/rights.js";
+import { addressOf, readAddress } from "./address.js";
+import { makeBrowser } from "./browse.js";
 import { makeEditor } from "./editor.js";
+import { folderOf } from "./names.js";
+import { makeDesk } from "./requests.js";
 
 /** Lists are read again at most this often, and only when the member has applied something. */
 const LOOK_EVERY_MS = 1000;
 
 export function makeKeysScreen(section) {
-  const open = (key) => (location.hash = key === null ? "#keys" : `#keys/${encodeURIComponent(key)}`);
-  const desk = makeDesk();
-  const browser = makeBrowser(desk, open);
-  const editor = makeEditor(desk, open, browser.load);
+  /** {key, prefix, isFlat}. The key is undefined until the screen is opened. */
+  let place = { key: undefined, prefix: "", isFlat: false };
+  /** Whether the place was reached by typing a prefix. */
+  let wasTyped = false;
   /** The member from which the list was read, and its revision. */
   let looked = "";
   let isBusy = false;
+
+  const show = (wanted) => {
+    // Opening a folder must not discard what the user has typed into the editor.
+    const isOtherKey = wanted.key !== place.key;
+    place = wanted;
+    return Promise.all([browser.show(place), isOtherKey && editor.show(place.key)]);
+  };
+
+  /** Changes a part of the place. With `edits`, the focus moves on to the editor. */
+  const go = async (change, { edits = false, isTyped = false, replaces = isTyped && wasTyped } = {}) => {
+    const wanted = { ...place, ...change };
+    const address = addressOf(wanted);
+    // A write may end after the user has left the screen, and must not change the URL then.
+    const isNew = !section.hidden && address !== addressOf(place);
+    // All keystrokes of a prefix make one entry in the history.
+    if (isNew) history[replaces ? "replaceState" : "pushState"](null, "", address);
+    wasTyped = isTyped;
+
+    const focused = document.activeElement;
+    await show(wanted);
+    if (edits && place === wanted && document.activeElement === focused) editor.focus();
+  };
+
+  const desk = makeDesk();
+  const browser = makeBrowser(desk, go);
+  const editor = makeEditor(desk, { open: (key) => go({ key }), changed: browser.load, leave: browser.focus });
+  const newKey = () => {
+    if (place.key === null) editor.show(null);
+    go({ key: null }, { edits: true });
+  };
 
   section.append(
     el(
       "div",
       { class: "title-row" },
       el("h1", {}, "Keys"),
-      el(
-        "button",
-        {
-          type: "button",
-          class: "to-write",
-          onclick: () => (location.hash === "#keys" ? editor.show(null) : open(null)),
-        },
-        "New key",
-      ),
+      el("button", { type: "button", class: "to-write", onclick: newKey }, "New key"),
     ),
-    desk.element,
     el(
       "div",
       { class: "columns keys-columns" },
       browser.element,
-      el("div", { class: "stack" }, editor.element, el("h2", {}, "Replies"), desk.replies),
+      el("div", { class: "stack" }, editor.element, desk.element),
     ),
   );
 
@@ -50,16 +75,26 @@ export function makeKeysScreen(section) {
     await Promise.all([browser.load(), editor.follow()]).finally(() => (isBusy = false));
   };
   setInterval(look, LOOK_EVERY_MS);
-  // The new user may have other permissions.
-  addEventListener("bellwether-rights", () => (looked = ""));
+
+  /** A user who may read only some keys begins where they are. */
+  const findReadable = () => {
+    const prefix = readablePrefix();
+    const isChosen = place.prefix !== folderOf(place.key ?? "");
+    if (!section.hidden && !isChosen && prefix && !mayReadAll(place.prefix)) go({ prefix }, { replaces: true });
+  };
+  addEventListener("bellwether-rights", () => {
+    // The new user may have other permissions.
+    looked = "";
+    findReadable();
+  });
 
   return {
-    /** An empty text stands for no key. */
-    async open(key) {
+    open() {
       desk.update();
-      browser.select(key || null);
+      wasTyped = false;
+      show(readAddress(location.hash));
+      findReadable();
       look();
-      await editor.show(key || null);
     },
     update() {
       desk.update();

@@ -1,4 +1,4 @@
-// The options for requests about keys, and the replies.
+// The options for requests about keys, and the replies. Both are folded away, because few users need them.
 // Each request of the user is shown with its outcome and with the `curl` command that does the same, so
 // that the page teaches the interface.
 
@@ -39,6 +39,8 @@ export function makeDesk() {
   const reads = el("select", { value: "local" }, options(READS));
   const writes = el("select", { value: "quorum" }, options(WRITES));
   const alone = el("input", { type: "checkbox" });
+  const guard = el("input", { type: "checkbox", checked: true });
+  const changes = el("span", { class: "changed" });
   const replies = el("ol", { class: "replies", "aria-label": "Replies, newest first" });
   let chosen = null;
 
@@ -58,23 +60,39 @@ export function makeDesk() {
     return reply;
   };
 
+  /** Options that differ from their defaults stay in sight while they are folded away. */
+  const showChanges = () => {
+    const changed = [
+      member(chosen) && chosen,
+      reads.value !== "local" && `${reads.value} reads`,
+      writes.value !== "quorum" && `ack=${writes.value}`,
+      alone.checked && "no forwarding",
+      !guard.checked && "unconditional writes",
+    ];
+    setText(changes, changed.filter(Boolean).join(" · "));
+  };
+
+  const controls = el(
+    "div",
+    { class: "desk", onchange: showChanges },
+    el("label", {}, "Member", who),
+    el("label", {}, "Consistency", reads),
+    el("label", {}, "Acknowledgement", writes),
+    el("label", { class: "check" }, alone, "do not forward writes to the leader"),
+    el("label", { class: "check" }, guard, "write only if nobody else has changed or created the key (If-Match)"),
+  );
+
   return {
     node,
+    /** Whether the editor's writes are conditional. */
+    isGuarded: () => guard.checked,
     writeOptions,
     request,
-    replies,
     element: el(
       "div",
-      { class: "desk" },
-      el("label", {}, "Member", who),
-      el("label", {}, "Consistency", reads),
-      el("label", {}, "Acknowledgement", writes),
-      el(
-        "label",
-        { class: "check", title: "By default, a follower forwards writes to the leader" },
-        alone,
-        "do not forward writes",
-      ),
+      { class: "expert" },
+      el("details", {}, el("summary", {}, "Request options ", changes), controls),
+      el("details", {}, el("summary", {}, "Recent requests, with curl commands"), replies),
     ),
     update() {
       reconcile(
@@ -88,6 +106,7 @@ export function makeDesk() {
       );
       const value = node()?.name;
       if (value && who.value !== value) who.value = value;
+      showChanges();
     },
   };
 }
