@@ -1,15 +1,18 @@
 // Starts the page: which screen is shown, and when it is drawn.
 // The address's #hash names the screen, which reads the rest of it itself: #keys/user%2Falice.
 
-import { anyMember, isReached, members, on, start } from "./shared/cluster.js";
+import { anyMember, contactProblem, isLab, isReached, members, on, start } from "./shared/cluster.js";
 import { setText } from "./shared/dom.js";
-import { ask, logOut, user } from "./shared/http.js";
+import { originStatus } from "./shared/feed.js";
+import { health, watchHealth } from "./shared/health.js";
+import { ask, logIn, logOut, user } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/overview.js";
 import { makeKeysScreen } from "./keys/keys.js";
 import { makeLabScreen } from "./lab/lab.js";
 import { makeOperateScreen } from "./operate/operate.js";
+import { makeOverviewScreen } from "./overview/overview.js";
 import { makeRing } from "./cluster/ring.js";
-import { findRecording, play } from "./replay/replay.js";
+import { findRecording, isReplay, play } from "./replay/replay.js";
 import { learnRights } from "./shared/rights.js";
 import { judge } from "./cluster/verdict.js";
 
@@ -24,6 +27,7 @@ const shared = makeSharedPanels();
 // Their ids differ from the hashes: otherwise the browser would scroll to them.
 const sectionOf = (name) => document.getElementById(`screen-${name}`);
 const screens = {
+  overview: makeOverviewScreen(sectionOf("overview")),
   cluster: makeClusterScreen(sectionOf("cluster"), ring, shared),
   keys: makeKeysScreen(sectionOf("keys")),
   operate: makeOperateScreen(sectionOf("operate")),
@@ -34,8 +38,10 @@ const labLink = document.querySelector('nav a[href="#lab"]');
 function route() {
   const [wanted] = location.hash.slice(1).split(/[/?]/);
   // "#main" is where the link for keyboards leads.
-  if (wanted === "main") return;
-  const name = wanted in screens && !(wanted === "lab" && labLink.hidden) ? wanted : "cluster";
+  if (wanted === "main" && shown) return;
+  // Students come for the picture, and operators for the overview.
+  const first = isLab() || isReplay() ? "cluster" : "overview";
+  const name = Object.hasOwn(screens, wanted) && !(wanted === "lab" && labLink.hidden) ? wanted : first;
   for (const screen of Object.keys(screens)) sectionOf(screen).hidden = screen !== name;
   for (const link of document.querySelectorAll("nav a")) {
     if (link.hash === `#${name}`) link.setAttribute("aria-current", "page");
@@ -46,13 +52,14 @@ function route() {
   draw();
 }
 
-let shown = screens.cluster;
+let shown = null;
 let drawing = null;
 
 function draw() {
   drawing = null;
-  if (!document.hidden) shown.update();
+  if (!document.hidden) shown?.update();
   announce();
+  showContact();
   showUser();
 }
 
@@ -60,17 +67,30 @@ function drawSoon() {
   drawing ??= setTimeout(() => requestAnimationFrame(draw), DRAW_EVERY_MS);
 }
 
-/** Shows the leader in the title of the page, and tells it to screen readers. */
+/** Shows the cluster's health in the title of the page, and tells it to screen readers. */
 function announce() {
-  const { title, tone } = judge(members(), members().filter(isReached));
-  setText(document.getElementById("announcer"), title);
-  document.title = `${tone === "good" ? "" : "! "}${title} · Bellwether`;
+  // A recording has no diagnosis.
+  const leadership = judge(members(), members().filter(isReached));
+  const { headline, verdict } = isReplay() ? { headline: leadership.title } : health();
+  const mark = ["degraded", "unavailable"].includes(verdict) ? "! " : "";
+  // A hidden tab does not poll, so its title must not go on promising health.
+  document.title = document.hidden ? "Bellwether" : `${mark}${headline.replace(/\.$/, "")} · Bellwether`;
+  const showsPicture = shown === screens.cluster || shown === screens.lab;
+  setText(document.getElementById("announcer"), showsPicture ? leadership.title : headline);
+}
+
+/** The other screens say in their headings that the page hears no member. */
+function showContact() {
+  const banner = document.getElementById("no-contact");
+  const problem = originStatus() !== null && [screens.keys, screens.operate].includes(shown) && contactProblem();
+  banner.hidden = !problem;
+  if (problem) setText(banner, `${problem.title}. ${problem.detail}`);
 }
 
 function showUser() {
   const button = document.getElementById("who");
-  button.hidden = !user();
-  setText(button, `${user()}: log out`);
+  button.hidden = !user() && originStatus() !== 401;
+  setText(button, user() ? `${user()}: log out` : "Log in");
 }
 
 /** Shows the link to the lab if `bellwether up --lab` runs the members. */
@@ -89,12 +109,19 @@ async function lookForLab() {
 }
 
 document.getElementById("who").addEventListener("click", () => {
+  if (!user()) return logIn(null);
   logOut();
+  dispatchEvent(new Event("bellwether-logout"));
   learnRights();
   showUser();
 });
 addEventListener("hashchange", route);
-document.addEventListener("visibilitychange", drawSoon);
+// A hidden tab gets no animation frames.
+document.addEventListener("visibilitychange", draw);
+on("node", (node, before) => {
+  // Only now does the page know which screen comes first.
+  if (!before && node.says.lab && shown === screens.overview) route();
+});
 on("change", drawSoon);
 setInterval(drawSoon, DRAW_AT_LEAST_EVERY_MS);
 const recording = await findRecording();
@@ -105,6 +132,7 @@ if (recording) {
   play(recording);
 } else {
   start();
+  watchHealth();
   learnRights();
 }
 route();

@@ -3,13 +3,12 @@
 
 import { leader, newestRevision, on, reached } from "../shared/cluster.js";
 import { el, millis, number, reconcile, setAttribute, setText, svg } from "../shared/dom.js";
+import { linePath, PLOT_HEIGHT, roundUp } from "../shared/plot.js";
 import { now } from "../shared/time.js";
 import { explained } from "../shared/words.js";
 
 const SECONDS = 120;
 const SAMPLE_EVERY_MS = 1000;
-/** The lines are drawn in a box of this size and stretched to the place there is. */
-const HEIGHT = 100;
 const STORED = "bellwether.charts";
 
 /** One a second: {at, revision, leader}, and a field for each line, which is missing if nothing was measured. */
@@ -90,7 +89,7 @@ function makeChart(title, lines, format) {
   const paths = lines.map((field) => svg("path", { class: `line ${field}` }));
   const picture = svg(
     "svg",
-    { viewBox: `0 0 ${SECONDS - 1} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" },
+    { viewBox: `0 0 ${SECONDS - 1} ${PLOT_HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" },
     marks,
     paths,
   );
@@ -112,7 +111,8 @@ function makeChart(title, lines, format) {
     const scale = roundUp(format === millis ? highest : Math.ceil(highest));
     setText(top, highest > 0 ? `top: ${format(scale)}` : "");
     lines.forEach((field, index) => {
-      setAttribute(paths[index], "d", draw(field, scale));
+      const measured = samples.map((one) => one[field] ?? null);
+      setAttribute(paths[index], "d", linePath(measured, scale, column(0)));
       // Slow requests do not finish in every second.
       const newest = samples.slice(-3).findLast((one) => Number.isFinite(one[field]));
       setText(values[index].lastChild, newest ? format(newest[field]) : "–");
@@ -127,27 +127,6 @@ function column(index) {
   return SECONDS - samples.length + index;
 }
 
-/** A gap stays a gap: a line through it would show values that were never measured. */
-function draw(field, scale) {
-  let path = "";
-  let isDrawing = false;
-  samples.forEach((one, index) => {
-    const value = one[field] ?? null;
-    // "h0" makes a single value visible as a dot.
-    const point = `${column(index)} ${(HEIGHT * (1 - value / scale)).toFixed(1)}`;
-    if (value !== null) path += isDrawing ? `L${point}` : `M${point}h0`;
-    isDrawing = value !== null;
-  });
-  return path;
-}
-
-/** 1, 2 or 5 times a power of ten, so that the scale does not change each second. */
-function roundUp(value) {
-  if (value <= 0) return 1;
-  const power = 10 ** Math.floor(Math.log10(value));
-  return [1, 2, 5, 10].find((step) => step * power >= value) * power;
-}
-
 function markLeaders(marks, names) {
   const turns = samples
     .map((one, index) => ({
@@ -160,7 +139,7 @@ function markLeaders(marks, names) {
     marks,
     turns,
     ({ at }) => at,
-    () => svg("line", { y1: 0, y2: HEIGHT }),
+    () => svg("line", { y1: 0, y2: PLOT_HEIGHT }),
     (line, { x }) => {
       setAttribute(line, "x1", x);
       setAttribute(line, "x2", x);

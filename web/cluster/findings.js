@@ -1,64 +1,47 @@
-// The findings of `bellwether doctor`, beside the heading.
-// The page only collects the facts of the members. A member applies the rules, so that they exist once.
+// The findings of `bellwether doctor`: the worst one in a few lines, which open to all of them with their advice.
 
-import { anyMember, on, reached } from "../shared/cluster.js";
+import { on } from "../shared/cluster.js";
 import { el, reconcile, setAttribute, setText } from "../shared/dom.js";
-import { ask, call } from "../shared/http.js";
-
-const LOOK_EVERY_MS = 2000;
-const QUIETLY = { quiet: true, mayLogIn: false, timeoutMs: 3000 };
-const LABELS = { serious: "Serious", warning: "Warning", note: "Note" };
-
-/** Resolves to the report, or to null if no member gives one. */
-async function diagnose() {
-  const survey = { facts: [], outdated: [], endpoint: anyMember().url };
-  let judge = null;
-  await Promise.all(
-    reached().map(async (node) => {
-      const { ok, status, json } = await ask(node, "/v1/facts", QUIETLY);
-      if (status === 404) survey.outdated.push(node.name);
-      if (!ok) return;
-      survey.facts.push(json);
-      // The first to answer is not stalled.
-      judge ??= node;
-    }),
-  );
-  const reply = judge && (await call(judge, "/v1/diagnosis", survey, QUIETLY));
-  return reply?.ok ? reply.json : null;
-}
+import { health, SEVERITIES } from "../shared/health.js";
 
 export function makeFindings() {
-  const [title, lead, list, summary] = [el("b"), el("span"), el("ul"), el("p", { class: "quiet" })];
-  const element = el("details", { class: "findings" }, el("summary", {}, title, lead), list, summary);
-  const heading = (finding) => `${LABELS[finding.severity]}: ${finding.title}`;
+  const [title, lead, summary] = [el("b"), el("span"), el("p", { class: "quiet" })];
+  const list = makeFindingList();
+  const element = el("details", { class: "findings" }, el("summary", {}, title, lead), list.element, summary);
+  // The members of a recording cannot be asked.
+  on("reset", () => (element.hidden = true));
 
-  const show = (report) => {
-    const findings = report?.findings ?? [];
-    const [worst, ...others] = findings;
+  const update = () => {
+    const report = health();
+    const [worst, ...others] = report.findings;
     const more = others.length > 0 ? ` (${others.length} more)` : "";
     setAttribute(element, "class", `findings ${worst?.severity ?? ""}`);
-    setText(title, worst ? heading(worst) + more : report ? "No findings" : "No diagnosis");
-    setText(lead, worst?.evidence ?? report?.summary ?? "Waiting for the facts of the members.");
-    setText(summary, report?.summary ?? "");
+    setText(title, worst ? heading(worst) + more : report.headline);
+    setText(lead, worst?.evidence ?? report.summary);
+    setText(summary, report.summary);
+    list.show(report.findings);
+  };
+  return { element, update };
+}
+
+/** Each finding with its evidence, its advice and its command. */
+export function makeFindingList() {
+  const element = el("ul", { class: "finding-list" });
+  const show = (findings) =>
     reconcile(
-      list,
+      element,
       findings,
-      (finding) => `${finding.title}\n${finding.nodes}`,
+      // Titles contain figures that change, and a new element would lose the user's selection.
+      (finding, index) => `${index}\n${finding.cause}`,
       () => el("li", {}, el("b"), el("p"), el("code")),
       ({ children }, finding) => {
         const texts = [heading(finding), `${finding.evidence} ${finding.advice}`, finding.command];
         texts.forEach((text, index) => setText(children[index], text));
       },
     );
-  };
+  return { element, show };
+}
 
-  const look = async () => {
-    if (element.checkVisibility() && !document.hidden) show(anyMember() && (await diagnose()));
-    setTimeout(look, LOOK_EVERY_MS);
-  };
-  show(null);
-  setTimeout(look, LOOK_EVERY_MS / 4);
-  // The members of a recording cannot be asked.
-  on("reset", () => (element.hidden = true));
-  return element;
+function heading({ severity, title }) {
+  return `${SEVERITIES[severity]}: ${title}`;
 }

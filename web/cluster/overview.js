@@ -1,6 +1,7 @@
-// The first screen: the leader, the state of each member, and the last events.
+// The Cluster screen, which shows Raft at work: the leader, what each member believes, the logs and the elections.
 
-import { isReached, members } from "../shared/cluster.js";
+import { contactProblem, isLab, isOutOfSight, isReached, members } from "../shared/cluster.js";
+import { isReplay } from "../replay/replay.js";
 import { makeCharts } from "./charts.js";
 import { el, setAttribute, setText, svg } from "../shared/dom.js";
 import { makeElections } from "./elections.js";
@@ -13,6 +14,7 @@ import { makeViews } from "./views.js";
 
 export function makeClusterScreen(section, ring, shared) {
   const heading = makeHeading();
+  const findings = makeFindings();
   const views = makeViews();
   const charts = makeCharts();
   const elections = makeElections();
@@ -20,7 +22,7 @@ export function makeClusterScreen(section, ring, shared) {
   const [logPlace, eventsPlace] = [el("div"), el("div")];
 
   section.append(
-    el("div", { class: "columns" }, heading.element, makeFindings()),
+    el("div", { class: "columns" }, heading.element, findings.element),
     el(
       "div",
       { class: "columns" },
@@ -31,7 +33,7 @@ export function makeClusterScreen(section, ring, shared) {
     el("div", { class: "columns even" }, panel("Elections", elections), eventsPlace),
   );
 
-  const parts = [heading, ring, views, elections, shared];
+  const parts = [heading, findings, ring, views, elections, shared];
   return {
     open() {
       ringPlace.append(ring.element);
@@ -67,13 +69,24 @@ export function makeHeading() {
   const detail = el("p");
   const element = el("div", { class: "verdict" }, el("h1", {}, crown, title), detail);
   const update = () => {
-    const verdict = judge(members(), members().filter(isReached));
+    const verdict = describeLeader();
     setAttribute(element, "class", `verdict ${verdict.tone}`);
     setText(title, verdict.title);
     crown.classList.toggle("gone", verdict.leader === null);
     setText(detail, verdict.detail);
   };
   return { element, update };
+}
+
+/** Only the lab and recordings draw conclusions from the members' reports. Elsewhere, the diagnosis judges health. */
+function describeLeader() {
+  const problem = contactProblem();
+  if (problem) return { ...problem, tone: "waiting", leader: null };
+
+  const verdict = judge(members(), members().filter(isReached), members().filter(isOutOfSight));
+  if (isLab() || isReplay()) return verdict;
+  const leaderless = { title: "No leader is known", detail: "No member that this page hears names a leader." };
+  return { ...verdict, ...(verdict.leader === null && leaderless), tone: "" };
 }
 
 function panel(title, part, ...explanation) {

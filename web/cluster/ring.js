@@ -3,7 +3,7 @@
 // so a cut in one direction breaks only one half.
 
 import { makeCities } from "./second-cluster.js";
-import { isReached, leader, member, members, on, roleOf } from "../shared/cluster.js";
+import { absenceOf, isOutOfSight, isReached, leader, member, members, on, roleOf } from "../shared/cluster.js";
 import { el, millis, setAttribute, setText, svg, reconcile } from "../shared/dom.js";
 import { makeMenus } from "./menu.js";
 import { beginWait, waitOf } from "./timers.js";
@@ -141,7 +141,7 @@ function arrange(all) {
 
 function describe(all) {
   const views = all.map((node) => {
-    if (!isReached(node)) return `${node.name} is unreachable`;
+    if (!isReached(node)) return `${node.name} is ${absenceOf(node)}`;
     const { role, term, leaderId } = node.says;
     const follows = leaderId ? `, follows ${leaderId}` : ", no leader";
     return `${node.name}: ${roleOf(node)}, term ${term}${role === "follower" ? follows : ""}`;
@@ -171,10 +171,14 @@ function updateNode(group, node, places, all, awaitsVotes) {
   const isHere = isReached(node);
   const says = node.says;
   const isEarly = isHere && awaitsVotes && roleOf(node) === "leader";
-  const role = isEarly ? "candidate" : isHere ? roleOf(node) : "unreachable";
+  const role = isEarly ? "candidate" : isHere ? roleOf(node) : absenceOf(node);
   const [timer, body, crown, name, roleText, termBack, termText, aside, title] = group.children;
   setAttribute(group, "transform", `translate(${x} ${y})`);
-  setAttribute(group, "class", `node ${isEarly ? "candidate" : isHere ? says.role : "away"}`);
+  setAttribute(
+    group,
+    "class",
+    `node ${isEarly ? "candidate" : isHere ? says.role : isOutOfSight(node) ? "unseen" : "away"}`,
+  );
   setAttribute(timer, "r", size + TIMER_GAP);
   setAttribute(body, "r", size);
   setAttribute(crown, "transform", `translate(0 ${-size - 3})`);
@@ -188,8 +192,9 @@ function updateNode(group, node, places, all, awaitsVotes) {
   setAttribute(termBack, "width", width);
   setAttribute(termBack, "x", -width / 2);
   setAttribute(aside, "y", size + TIMER_GAP + 17);
-  setText(aside, isHere ? opinion(node, all) : "");
-  setAttribute(aside, "class", isHere && says.leaderId === leader()?.name && !isDeposed(node, all) ? "aside" : "aside astray");
+  setText(aside, isHere ? opinion(node, all) : isOutOfSight(node) ? "this page cannot hear it" : "");
+  const isAstray = isHere && (says.leaderId !== leader()?.name || isDeposed(node, all));
+  setAttribute(aside, "class", isAstray ? "aside astray" : "aside");
   setText(title, `${node.name} at ${node.url}`);
 }
 

@@ -8,8 +8,8 @@ function list(names) {
   return `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }
 
-/** Returns {tone: "good" | "waiting" | "bad", title, detail, leader}. */
-export function judge(members, reached) {
+/** Returns {tone: "good" | "waiting" | "bad", title, detail, leader}. Only the page misses the members `outOfSight`. */
+export function judge(members, reached, outOfSight = []) {
   if (members.length === 0) {
     return { tone: "waiting", title: "Connecting", detail: "Waiting for the first reply.", leader: null };
   }
@@ -33,9 +33,13 @@ export function judge(members, reached) {
 
   const missing = members.filter((node) => !reached.includes(node));
   const follow = others.length > 0 ? `${list(others.map(({ name }) => name))} ${verb(others, "follow")}.` : "";
-  const absent = missing.length > 0 ? ` This page cannot reach ${list(missing.map(({ name }) => name))}.` : "";
+  const lost = missing.filter((node) => !outOfSight.includes(node)).map(({ name }) => name);
+  const unseen = outOfSight.map(({ name }) => name);
+  const absent =
+    (lost.length > 0 ? ` This page cannot reach ${list(lost)}.` : "") +
+    (unseen.length > 0 ? ` ${list(unseen)} ${verb(unseen, "answer")} the leader, but not this page.` : "");
   return {
-    tone: missing.length > 0 ? "waiting" : "good",
+    tone: lost.length > 0 ? "waiting" : "good",
     title: `${newest.name} leads`,
     detail: `${follow}${absent} Writes need ${majority} of ${voters.length} voters.`.trim(),
     leader: newest.name,

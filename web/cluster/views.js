@@ -1,6 +1,6 @@
 // The table with the state of each member, in one column each, so that users can compare them.
 
-import { isReached, leader, members, roleOf } from "../shared/cluster.js";
+import { absenceOf, isReached, leader, members, roleOf } from "../shared/cluster.js";
 import { el, millis, number, reconcile, scrollTable, setAttribute, setText } from "../shared/dom.js";
 import { now } from "../shared/time.js";
 import { explained } from "../shared/words.js";
@@ -13,7 +13,7 @@ const ROWS = [
     label: "Role",
     show: roleOf,
     style: ({ says }) => `role ${says.role}`,
-    away: () => "unreachable",
+    away: absenceOf,
   },
   { label: "Term", show: ({ says }) => says.term, style: ({ says }) => `term term-${says.term % 6}` },
   { label: "Follows", show: follows },
@@ -93,7 +93,7 @@ function fillCell(cell, node, { show, style, away = show }) {
   const isHere = isReached(node);
   setAttribute(cell, "class", isHere ? "" : "away");
   // The last known state stays visible when a member is unreachable.
-  setText(cell.firstChild, node.says ? (isHere ? show(node) : away(node)) : "–");
+  setText(cell.firstChild, isHere ? show(node) : node.says || away === absenceOf ? away(node) : "–");
   setAttribute(cell.firstChild, "class", (isHere && style?.(node)) || "");
 }
 
@@ -143,5 +143,5 @@ function contact({ says }) {
 }
 
 function lastHeard(node) {
-  return `silent for ${Math.round((now() - node.heardAt) / 1000)} s`;
+  return `not heard here for ${Math.round((now() - node.heardAt) / 1000)} s`;
 }

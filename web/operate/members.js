@@ -1,7 +1,7 @@
 // The members of the cluster, and changes of the membership.
 
 import { actionButton, group, perform } from "../shared/action.js";
-import { anyMember, isReached, leader, members, roleOf } from "../shared/cluster.js";
+import { absenceOf, anyMember, isReached, leader, members, roleOf } from "../shared/cluster.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
 
 export function makeMembers() {
@@ -41,15 +41,18 @@ function makeRow({ name }) {
 
 function updateRow(row, node) {
   const [, role, version, address, actions] = row.children;
-  const [makeLeader, letVote] = actions.firstChild.children;
+  const [makeLeader, letVote, ...removals] = actions.firstChild.children;
   const known = leader()?.says.members.find(({ nodeId }) => nodeId === node.name);
-  const state = isReached(node) ? roleOf(node) : known?.unreachable === false ? "answers the leader" : "unreachable";
+  const state = isReached(node) ? roleOf(node) : absenceOf(node);
   setText(role, node.voter || state === "learner" ? state : `learner, ${state}`);
   // Without a leader, the last known version stays.
   if (known) setText(version, known.version ?? "–");
-  setText(address.firstChild, known?.url ?? node.url);
+  setText(address.firstChild, node.url);
   makeLeader.hidden = !node.voter || leader() === node;
   letVote.hidden = node.voter;
+  // That this page cannot hear a member is no reason to remove it, unless the leader misses it too.
+  const isStateKnown = isReached(node) || (leader() !== null && absenceOf(node) === "unreachable");
+  for (const button of removals) button.hidden = !isStateKnown;
 }
 
 function path(name) {

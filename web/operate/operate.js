@@ -1,10 +1,11 @@
-// The third screen, for operators. Each group has a module or a function of its own.
+// The Operate screen. Each group has a module or a function of its own.
 
 import { actionButton, fromBase64, group, perform } from "../shared/action.js";
 import { anyMember, newestRevision } from "../shared/cluster.js";
 import { tell } from "../shared/dialog.js";
 import { bytes, el, number, plural, saveFile } from "../shared/dom.js";
 import { ask, authorization, call, routeTo, why } from "../shared/http.js";
+import { areRightsKnown, hasRootRole } from "../shared/rights.js";
 import { makeMembers } from "./members.js";
 import { makeUsers } from "./users.js";
 
@@ -22,7 +23,12 @@ export function makeOperateScreen(section) {
   for (const part of [alarms, data]) part.classList.add("for-root");
   const space = makeSpace();
   space.classList.add("for-reader-of-all");
-  const load = () => lists.forEach((list) => list.load());
+  // Each denied request is a line in the audit log, so the lists wait until the user's permissions are known.
+  const load = () => {
+    if (section.hidden || !areRightsKnown()) return;
+    for (const list of lists) if (hasRootRole() || list.element !== alarms) list.load();
+  };
+  addEventListener("bellwether-rights", load);
   section.append(
     el("div", { class: "title-row" }, el("h1", {}, "Operate"), actionButton("Refresh", load)),
     membership.element,

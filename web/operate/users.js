@@ -4,7 +4,7 @@ import { actionButton, fromBase64, group, perform, toBase64 } from "../shared/ac
 import { anyMember } from "../shared/cluster.js";
 import { el } from "../shared/dom.js";
 import { call, why } from "../shared/http.js";
-import { endOfPrefix } from "../shared/rights.js";
+import { hasRootRole, endOfPrefix } from "../shared/rights.js";
 
 const RIGHTS = [
   ["READ", "read"],
@@ -25,6 +25,11 @@ export function makeUsers() {
   };
 
   const load = async () => {
+    if (!hasRootRole()) {
+      lists.hidden = true;
+      state.textContent = "Only users with the role root can see the users and roles.";
+      return;
+    }
     try {
       const { enabled } = await read("/v3/auth/status");
       const names = (await read("/v3/auth/user/list")).users ?? [];

@@ -1,9 +1,9 @@
 // The state of the cluster, as each member reports it.
-// The page follows the stream of each member. It never merges their reports: if two members disagree,
+// The page follows the events of each member (feed.js). It never merges their reports: if two members disagree,
 // both views stay visible.
 
 import { keep } from "../replay/recorder.js";
-import { follow } from "./stream.js";
+import { follow, homeName, listen, originStatus, seesRealAddresses } from "./feed.js";
 import { now } from "./time.js";
 
 /** A member that sends nothing for this long is unreachable: it sends its state every second. */
@@ -12,7 +12,11 @@ const SILENT_AFTER_MS = 2500;
 /** A stream that is opened again repeats up to 100 events. */
 const REMEMBERED = 200;
 
-const LOOPBACK = ["localhost", "127.0.0.1", "[::1]"];
+/** A leader and its followers hear each other many times in this span. */
+const CONTACT_MS = 3000;
+
+/** A member may go on for this long after its last event without the page having missed one. */
+const BETWEEN_EVENTS_MS = 1000;
 
 /** Members by name. A new one has no name until it has started; its id stands in. */
 const nodes = new Map();
@@ -48,6 +52,57 @@ export function reached() {
   return members().filter(isReached);
 }
 
+/** Whether the members run in the laboratory. */
+export function isLab() {
+  return members().some((node) => node.says?.lab);
+}
+
+/** Whether the cluster hears a member that this page does not. */
+export function isOutOfSight(node) {
+  if (isReached(node)) return false;
+  // An older version answers, but cannot be relayed.
+  if (node.isOutdated) return true;
+  // A student who kills a member must see it at once, so in the lab only a later contact counts.
+  const since = isLab() ? node.heardAt + BETWEEN_EVENTS_MS : -Infinity;
+  return reached().some(({ says, heardAt }) => {
+    const seen = says.role === "leader" && says.members.find(({ memberId }) => memberId === node.memberId);
+    if (seen ? seen.unreachable : says.leaderId !== node.name) return false;
+    const agoMs = seen ? seen.answeredMs : says.leaderHeardMs;
+    return agoMs !== null && agoMs < CONTACT_MS && heardAt - agoMs > since;
+  });
+}
+
+/** What is known of a member that the page does not hear: "running", "unreachable" or "unknown". */
+export function absenceOf(node) {
+  if (isOutOfSight(node)) return "running";
+  // Only a leader keeps in touch with all members, so nobody can tell while a working leader is out of sight.
+  const hasHiddenLeader =
+    !leader() && reached().some(({ says }) => nodes.has(says.leaderId) && isOutOfSight(member(says.leaderId)));
+  return hasHiddenLeader || contactProblem() ? "unknown" : "unreachable";
+}
+
+/** Why the page hears no member at all, as {title, detail}. Null if it hears one, or plays a recording. */
+export function contactProblem() {
+  if (source !== follow || reached().length > 0) return null;
+  const status = originStatus();
+  if (status === null || (status === 200 && nodes.size === 0)) {
+    return { title: "Connecting", detail: "Waiting for the first reply." };
+  }
+  if (status === 401) return { title: "Log in to see the cluster", detail: "This cluster requires authentication." };
+
+  const retry = "The page keeps trying.";
+  if (status !== 0 && status !== 200) {
+    return {
+      title: `${location.host} answers with status ${status}`,
+      detail: `The cluster's state is unknown. ${retry}`,
+    };
+  }
+  const others = seesRealAddresses()
+    ? "This page reaches no other member either, so the cluster's state is unknown."
+    : "It is this page's only address, so the cluster's state is unknown. Check the tunnel and the member behind it.";
+  return { title: `${location.host} does not answer`, detail: `${others} ${retry}` };
+}
+
 /** The role of a member in words. */
 export function roleOf({ says, voter }) {
   if (!voter) return "learner";
@@ -63,11 +118,17 @@ export function leader() {
 }
 
 /**
- * The member to ask when it does not matter which: the one that served this page, because its
- * origin may always write there.
+ * The member to ask when it does not matter which: the one behind the page's origin, because that
+ * needs no relay.
  */
 export function anyMember() {
-  return reached().find((node) => node.url === location.origin) ?? leader() ?? reached()[0] ?? null;
+  return reached().find((node) => node.name === homeName()) ?? leader() ?? reached()[0] ?? null;
+}
+
+/** For a request that any member answers alike. Null means the page's origin, whichever member is behind it. */
+export function nearestMember() {
+  const node = anyMember();
+  return node?.isDirect ? node : null;
 }
 
 /** The highest revision that any member has reported. */
@@ -76,14 +137,18 @@ export function newestRevision() {
 }
 
 export function start() {
-  followMember({ name: "", url: location.origin });
+  listen(({ nodeId, memberId, members: known }) => {
+    // The first member tells the page of the others. Later, a stranger is one that has just been removed.
+    if (reached().length > 0 || nodes.has(nodeId)) return;
+    followMember({ name: nodeId, memberId, url: known.find((one) => one.memberId === memberId)?.url ?? "" });
+  });
 }
 
-/** Shows the events of a recording, from its beginning. `follow` is as in stream.js. */
+/** Shows the events of a recording, from its beginning. `recorded(url, onEvent, onEnd)` replaces feed.js. */
 export function startRecorded(urls, recorded) {
   nodes.clear();
   emit("reset");
-  source = recorded;
+  source = (node, ...handlers) => recorded(node.url, ...handlers);
   for (const url of urls) followMember({ name: "", url });
 }
 
@@ -93,21 +158,25 @@ export function jump() {
 }
 
 function followMember(known) {
-  const node = { memberId: null, voter: true, isDirect: true, says: null, isOpen: false, heardAt: 0, ...known };
+  const node = { memberId: null, voter: true, isDirect: false, says: null, isOpen: false, heardAt: 0, ...known };
   /** The events that arrive before the first state, which has the name of the member. */
   let early = [];
   /** The last events that have a time, as text. */
   const heard = new Set();
-  const isRepeated = (data, text) => {
-    if (!text || !data?.ms) return false;
+  const isRepeated = (data) => {
+    if (!data?.ms) return false;
+    // The relay need not keep the order of the fields.
+    const text = JSON.stringify(data, Object.keys(data).sort());
     const isKnown = heard.has(text);
     heard.add(text);
     if (heard.size > REMEMBERED) heard.delete(heard.values().next().value);
     return isKnown;
   };
-  const hear = (event, data, text) => {
-    if (isRepeated(data, text)) return;
-    if (text) keep(node.url, event, text);
+  const hear = (event, data) => {
+    if (source === follow) {
+      if (isRepeated(data)) return;
+      keep(node.url, event, JSON.stringify(data));
+    }
     node.isOpen = true;
     node.heardAt = now();
     if (event === "node") hearNode(node, data);
@@ -119,22 +188,13 @@ function followMember(known) {
   const end = () => {
     if (node.isOpen) keep(node.url, "gone", "null");
     node.isOpen = false;
-    tryAnotherAddress(node);
     emit("change");
   };
-  const begin = () => (node.stop = source(node.url, hear, end));
-  node.moveTo = (url) => {
-    node.stop();
-    node.url = url;
-    begin();
-  };
   if (node.name) nodes.set(node.name, node);
-  begin();
+  node.stop = source(node, hear, end);
 }
 
 function hearNode(node, says) {
-  // The guessed address belongs to another member.
-  if (node.guessed && node.name !== says.nodeId) return node.stop();
   const before = node.says;
   node.says = says;
   node.memberId = says.memberId;
@@ -144,7 +204,7 @@ function hearNode(node, says) {
   emit("change");
 }
 
-/** The first stream has no name until its first event, and a new member has none until it starts. */
+/** A recorded stream has no name until its first event. */
 function rename(node, name) {
   if (nodes.get(node.name) === node) nodes.delete(node.name);
   const other = nodes.get(name);
@@ -163,39 +223,13 @@ function learnMembers(says) {
     const name = nodeId || memberId;
     current.add(name);
     const node = nodes.get(name);
-    if (node) Object.assign(node, { voter, memberId });
-    else followMember({ name, memberId, voter, url: reachable(url) });
+    if (node) Object.assign(node, { voter, memberId, url });
+    else followMember({ name, memberId, voter, url });
   }
   for (const [name, node] of nodes) {
     // This page's own member stays: it can still say that it was removed.
-    if (current.has(name) || node.url === location.origin) continue;
+    if (current.has(name) || (name === homeName() && isReached(node))) continue;
     node.stop();
     nodes.delete(name);
   }
-}
-
-/**
- * A member on 127.0.0.1 runs on the machine that served this page, whatever the browser calls that
- * machine.
- */
-function reachable(url) {
-  const { protocol, hostname, port } = new URL(url);
-  const isHere = LOOPBACK.includes(hostname) && location.hostname;
-  return `${protocol}//${isHere ? location.hostname : hostname}${port && `:${port}`}`;
-}
-
-/**
- * Members in containers call each other by names that a browser cannot find. On one machine their
- * ports are usually published side by side, so the page looks there. It does so only on this machine,
- * because a login must not go to other servers.
- */
-function tryAnotherAddress(node) {
-  if (node.says || node.guessed || !LOOPBACK.includes(location.hostname)) return;
-  if (LOOPBACK.includes(new URL(node.url).hostname)) return;
-  const all = members();
-  const own = all.findIndex(({ url }) => url === location.origin);
-  if (own < 0) return;
-  node.guessed = true;
-  const port = Number(location.port) + all.indexOf(node) - own;
-  node.moveTo(`${location.protocol}//${location.hostname}:${port}`);
 }

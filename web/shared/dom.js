@@ -89,8 +89,20 @@ export function millis(value) {
 }
 
 export function bytes(count) {
+  if (count === null || count === undefined) return "–";
   if (count < 1000) return `${count} bytes`;
-  return count < 1e6 ? `${(count / 1e3).toFixed(1)} kB` : `${(count / 1e6).toFixed(1)} MB`;
+  const power = Math.min(4, Math.floor(Math.log10(count) / 3));
+  return `${(count / 1000 ** power).toFixed(1)} ${["kB", "MB", "GB", "TB"][power - 1]}`;
+}
+
+/** Seconds in the largest unit of which they make at least two. */
+export function duration(seconds) {
+  if (seconds === null || seconds === undefined) return "–";
+  const [unit, size] = Object.entries({ d: 86_400, h: 3600, min: 60 }).find(([, one]) => seconds >= 2 * one) ?? [
+    "s",
+    1,
+  ];
+  return `${Math.floor(seconds / size)} ${unit}`;
 }
 
 export function clock(ms) {

@@ -9,6 +9,9 @@ const USER = "bellwether.user";
 /** Longer than any member takes to reply that the outcome is unknown. */
 const TIMEOUT_MS = 20_000;
 
+/** Names under which the browser reaches its own machine. URL has already normalised the spelling of addresses. */
+const LOOPBACK = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\]|\[::ffff:7f[\da-f:]+\])$/;
+
 /** One login dialog at a time, however many requests were refused. */
 let login = null;
 /** The user has closed the dialog. After that, only requests of the user open it again. */
@@ -32,14 +35,28 @@ export function authorization() {
  * The way to a member, as {base, headers}. The page's own origin relays the request, unless the page hears the
  * member at its own address. For null, whichever member is behind the origin answers.
  */
-export function routeTo(node) {
-  if (node?.isDirect) return { base: node.url, headers: {} };
+export function routeTo(node, hasLogin = user() !== null) {
+  if (node?.isDirect && isOwnOrigin(node.url)) return { base: location.origin, headers: {} };
+  if (node?.isDirect && mayGoDirect(node.url, hasLogin)) return { base: node.url, headers: {} };
   return { base: location.origin, headers: node?.name ? { "X-Bellwether-Member": node.name } : {} };
+}
+
+export function isOwnOrigin(url) {
+  const originOf = (address) => new URL(address).origin.replace(/\/\/localhost(?=:|$)/, "//127.0.0.1");
+  return URL.canParse(url) && originOf(url) === originOf(location.origin);
+}
+
+/**
+ * Whether the page may send requests to this advertised URL. A login never goes to a loopback address, because
+ * behind a tunnel that is the user's machine instead of the member's.
+ */
+export function mayGoDirect(url, hasLogin = user() !== null) {
+  return URL.canParse(url) && !(hasLogin && LOOPBACK.test(new URL(url).hostname));
 }
 
 /**
  * Asks a member, and resolves to {status, ok, text, json, headers, ms}; a member that does not
- * answer has status 0. `quiet` is for requests that the page makes by itself.
+ * answer has status 0. `quiet` is for requests that the page makes by itself, and `anonymous` ones have no login.
  */
 export async function ask(node, path, options = {}) {
   const { quiet = false, mayLogIn = true } = options;
@@ -53,13 +70,14 @@ export async function ask(node, path, options = {}) {
 
 async function send(node, path, options) {
   const { method = "GET", headers = {}, body, blob = false, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
-  const route = routeTo(node);
+  const credentials = options.anonymous ? {} : authorization();
+  const route = routeTo(node, "Authorization" in credentials);
   try {
     const response = await fetch(route.base + path, {
       method,
       body,
       keepalive,
-      headers: { ...headers, ...route.headers, ...authorization() },
+      headers: { ...headers, ...route.headers, ...credentials },
       cache: "no-store",
       // Otherwise browsers open their own login dialog.
       credentials: "omit",
@@ -131,7 +149,9 @@ async function askForLogin(node) {
     declined = answer === null;
     if (declined) return false;
     logOut();
-    const reply = await call(node, "/v3/auth/authenticate", answer, { mayLogIn: false });
+    // The password is a login, too. It is never relayed, because the relay itself requires a login.
+    const judge = node?.isDirect && mayGoDirect(node.url, true) ? node : null;
+    const reply = await call(judge, "/v3/auth/authenticate", answer, { mayLogIn: false });
     if (reply.ok && reply.json?.token) {
       sessionStorage.setItem(TOKEN, reply.json.token);
       sessionStorage.setItem(USER, answer.name);
@@ -147,7 +167,7 @@ export function why({ status, json, text }) {
   const said = json?.error ?? json?.message ?? (text || `status ${status}`);
   const hint = json?.hint;
   const refusal = [hint, said].find((words) => words?.startsWith("pages of "));
-  if (status === 403 && refusal) return `Permission denied: ${refusal}. Or choose the member that served this page.`;
+  if (status === 403 && refusal) return `Permission denied: ${refusal}.`;
   if (status === 403) return user() ? `Permission denied for user ${user()}.` : "Permission denied.";
   if (status === 401) return "Authentication required: log in first.";
   return !hint ? said : hint.toLowerCase().startsWith(said.toLowerCase()) ? hint : `${said}: ${hint}`;

@@ -2,12 +2,14 @@
 // While authentication is off, everybody may do everything. The members check each request in any case.
 
 import { fromBase64 } from "./action.js";
-import { anyMember } from "./cluster.js";
+import { nearestMember } from "./cluster.js";
 import { call, user } from "./http.js";
 
 /** Behind all keys: the bytes of a key become characters up to \xff. */
 const END = "\u0100";
 
+/** False while the permissions of a new user are being read. */
+let isKnown = false;
 let isRoot = true;
 /** The ranges of keys that the user may read and write, as {begin, end}. `end` is not in the range. */
 let readable = [];
@@ -15,6 +17,7 @@ let writable = [];
 
 /** Reads the permissions of the user who has logged in. */
 export async function learnRights() {
+  isKnown = false;
   const roles = await rolesOfUser();
   isRoot = roles.includes("root");
   const details = isRoot ? [] : await Promise.all(roles.map((role) => read("/v3/auth/role/get", { role })));
@@ -22,6 +25,7 @@ export async function learnRights() {
   // etcd's JSON leaves out the default type, READ.
   const ranges = (type) => permissions.filter(({ permType = "READ" }) => permType.includes(type)).map(rangeOf);
   [readable, writable] = [ranges("READ"), ranges("WRITE")];
+  isKnown = true;
   // The style sheet hides what these users may not use.
   document.documentElement.classList.toggle("not-root", !isRoot);
   document.documentElement.classList.toggle("not-writer", !mayWriteSome());
@@ -38,8 +42,16 @@ async function rolesOfUser() {
 }
 
 async function read(path, body) {
-  const reply = await call(anyMember(), path, body, { quiet: true, mayLogIn: false });
+  const reply = await call(nearestMember(), path, body, { quiet: true, mayLogIn: false });
   return reply.ok ? reply.json : null;
+}
+
+export function areRightsKnown() {
+  return isKnown;
+}
+
+export function hasRootRole() {
+  return isRoot;
 }
 
 export function mayWriteSome() {

@@ -1,45 +1,25 @@
-// Follows one member's event stream for as long as the page is open.
-// EventSource cannot send a login, so the stream is read by fetch.
+// Reads one stream of server-sent events. EventSource cannot send a login, so the stream is read by fetch.
 
-import { authorization, logIn } from "./http.js";
+import { authorization } from "./http.js";
 
-const RETRY_MS = 1000;
 /** A stream has an event every second. After this time without one, the connection is broken. */
 const SILENCE_MS = 10_000;
 
-/** Calls `onEvent(name, data, text)` for each event, and `onEnd()` whenever the stream breaks. */
-export function follow(base, onEvent, onEnd) {
-  let stopped = false;
-  let connection = null;
-
-  const run = async () => {
-    while (!stopped) {
-      connection = new AbortController();
-      const status = await read(base, connection, onEvent).catch(() => 0);
-      if (stopped) return;
-      onEnd();
-      if (status === 401) await logIn({ url: base, isDirect: true });
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-    }
-  };
-  run();
-
-  return () => {
-    stopped = true;
-    connection?.abort();
-  };
-}
-
-async function read(base, connection, onEvent) {
+/**
+ * Calls `onEvent(name, data)` for each event until the stream ends or `connection`, an AbortController, is aborted.
+ * Resolves to the status of the reply, which is 0 if the connection broke.
+ */
+export async function readStream(url, connection, onEvent) {
   let alarm = setTimeout(() => connection.abort(), SILENCE_MS);
   try {
-    const response = await fetch(`${base}/v1/events`, {
+    const response = await fetch(url, {
       headers: authorization(),
       cache: "no-store",
       credentials: "omit",
       signal: connection.signal,
     });
     if (!response.ok) return response.status;
+
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (;;) {
@@ -51,8 +31,12 @@ async function read(base, connection, onEvent) {
       rest = blocks.pop();
       for (const block of blocks) deliver(block, onEvent);
     }
+  } catch {
+    return 0;
   } finally {
     clearTimeout(alarm);
+    // After an error in `onEvent`, the connection is still open.
+    connection.abort();
   }
 }
 
@@ -65,5 +49,5 @@ function deliver(block, onEvent) {
   }
   // A block without data is a comment that keeps the connection open.
   const text = data.join("\n");
-  if (text) onEvent(name, JSON.parse(text), text);
+  if (text) onEvent(name, JSON.parse(text));
 }

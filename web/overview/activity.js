@@ -1,0 +1,150 @@
+// What the clients do: the busiest ones, their slow requests, and the locks that they hold or wait for.
+
+import { anyMember, members, reached } from "../shared/cluster.js";
+import { duration, el, millis, number, setText, visible } from "../shared/dom.js";
+import { ask, why } from "../shared/http.js";
+import { poll, POLLED } from "../shared/poll.js";
+import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
+import { makeTable } from "./table.js";
+
+const LOOK_EVERY_MS = 5000;
+/** Of clients and of slow requests. `bellwether top` and the members' logs have more. */
+const MAX_ROWS = 10;
+const MAX_LOCKS = 50;
+
+const NEEDS_ROOT = "Only users with the role root can see other clients' requests.";
+const NEEDS_LOCKS = "Only users who may read the prefix locks/ can see the locks.";
+
+const mayReadLocks = () => mayReadAll("locks/");
+
+export function makeActivity() {
+  const clients = makePanel("Busiest clients", "No client has sent a request recently.", {
+    Client: "long",
+    User: "long",
+    "Reads/s": "figure",
+    "Writes/s": "figure",
+    "Mean latency": "figure",
+  });
+  const slow = makePanel("Slow requests", "No request was slow.", {
+    Request: "long",
+    Client: "long",
+    Member: "",
+    Outcome: "",
+    Took: "figure",
+    Ago: "figure",
+  });
+  const locks = makePanel("Locks", "Nobody holds a lock.", {
+    Lock: "long",
+    Holder: "long",
+    "Fencing token": "figure",
+    Waiting: "figure",
+    "Waiters, next first": "long",
+  });
+
+  pollIfAllowed([clients, slow], hasRootRole, NEEDS_ROOT, async () => {
+    const replies = await Promise.all(
+      reached().map(async (node) => ({ node, ...(await ask(node, "/v1/top", POLLED)) })),
+    );
+    const tops = replies.filter(({ ok }) => ok).map(({ node, json }) => ({ name: node.name, ...json }));
+    if (tops.length === 0) return replies[0];
+
+    const missing = members().filter((node) => !tops.some(({ name }) => name === node.name));
+    const note = missing.length > 0 ? `The requests to ${missing.map(({ name }) => name).join(", ")} are missing.` : "";
+    clients.show(clientRows(tops), note);
+    slow.show(slowRows(tops), note);
+    return null;
+  });
+  pollIfAllowed([locks], mayReadLocks, NEEDS_LOCKS, async () => {
+    const reply = await ask(anyMember(), `/v1/locks?limit=${MAX_LOCKS}`, POLLED);
+    if (!reply.ok) return reply;
+    locks.show(reply.json.locks.map(lockRow), reply.json.more ? `Only the first ${MAX_LOCKS} locks are shown.` : "");
+    return null;
+  });
+  return el("div", { class: "activity" }, clients.element, slow.element, locks.element);
+}
+
+/**
+ * Polls only what the user may see, because each denied request is a line in the audit log. `look()` fills the
+ * panels, or resolves to the reply that failed.
+ */
+function pollIfAllowed(panels, isAllowed, explanation, look) {
+  /** A member has refused what the page took to be allowed. It is not asked again for this login. */
+  let isDenied = false;
+  addEventListener("bellwether-rights", () => (isDenied = false));
+  const explain = (text) => panels.forEach((panel) => panel.explain(text));
+
+  const isWanted = () => {
+    if (reached().length === 0) explain("Unknown, because this page hears no member.");
+    return areRightsKnown() && reached().length > 0 && panels[0].element.checkVisibility();
+  };
+  poll(LOOK_EVERY_MS, isWanted, async () => {
+    if (isAllowed() && !isDenied) {
+      const failure = await look();
+      if (!failure) return;
+      isDenied = failure.status === 403;
+      if (!isDenied) return explain(`Not available: ${why(failure)}`);
+    }
+    explain(explanation);
+  });
+}
+
+function makePanel(title, empty, columns) {
+  const table = makeTable(title, columns);
+  const note = el("p", { class: "quiet" });
+  const element = el("section", { class: "panel" }, el("h2", {}, title), table.element, note);
+  const fill = (rows, text) => {
+    table.show(rows.map((cells) => ({ cells: cells.map(visible) })));
+    table.element.hidden = rows.length === 0;
+    setText(note, text);
+    note.hidden = !text;
+  };
+  return {
+    element,
+    show: (rows, text) => fill(rows, rows.length > 0 ? text : `${empty} ${text}`),
+    explain: (text) => fill([], text),
+  };
+}
+
+/** A client may use several members, each of which has counted for a different time. */
+function clientRows(tops) {
+  const shares = tops.flatMap(({ clients, seconds }) =>
+    clients.map((one) => ({ ...one, seconds: Math.max(1, seconds) })),
+  );
+  const clients = [...Map.groupBy(shares, ({ address, user }) => `${address}\n${user}`).values()].map((parts) => {
+    const perSecond = (field) => parts.reduce((total, part) => total + part[field] / part.seconds, 0);
+    return { ...parts[0], reads: perSecond("reads"), writes: perSecond("writes"), totalMs: perSecond("totalMs") };
+  });
+  const rate = (value) => (value < 10 ? value.toFixed(1) : number(Math.round(value)));
+  return clients
+    .filter(({ reads, writes }) => reads + writes > 0)
+    .toSorted((a, b) => b.reads + b.writes - a.reads - a.writes)
+    .slice(0, MAX_ROWS)
+    .map(({ address, user, reads, writes, totalMs }) => [
+      address ?? "others",
+      user ?? "–",
+      rate(reads),
+      rate(writes),
+      millis(totalMs / (reads + writes)),
+    ]);
+}
+
+function slowRows(tops) {
+  return tops
+    .flatMap(({ name, slow = [] }) => slow.map((request) => ({ ...request, name })))
+    .toSorted((a, b) => a.agoSeconds - b.agoSeconds)
+    .slice(0, MAX_ROWS)
+    .map(({ operation, key, client, user, name, outcome, ms, agoSeconds }) => [
+      `${operation} ${key ?? ""}`,
+      [user, client].filter(Boolean).join(" at ") || "–",
+      name,
+      outcome,
+      millis(ms),
+      duration(agoSeconds),
+    ]);
+}
+
+function lockRow({ name, holder, waiters, waiting }) {
+  const who = ({ value, lease }) => (value ? `${value} (lease ${lease})` : `lease ${lease}`);
+  const queue = [...waiters.map(who), ...(waiting > waiters.length ? ["…"] : [])];
+  return [name, who(holder), String(holder.fencingToken), number(waiting), queue.join(", ") || "–"];
+}

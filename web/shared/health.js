@@ -1,0 +1,49 @@
+// The health of the cluster, as GET /v1/diagnosis judges it. `doctor` and `status` use the same rules, so the page
+// has none of its own. It only adds what no member can tell: that the page has no answer.
+
+import { contactProblem, isLab, nearestMember, reached } from "./cluster.js";
+import { ask, routeTo, why } from "./http.js";
+import { poll, POLLED } from "./poll.js";
+
+const LOOK_EVERY_MS = 2000;
+/** A probe commits an empty log entry, so a healthy cluster gets only few. */
+const PROBE_EVERY_MS = 10_000;
+
+export const SEVERITIES = { serious: "Serious", warning: "Warning", note: "Note" };
+
+/** The last reply, or null if it would be out of date. */
+let reply = null;
+let probedAt = -Infinity;
+
+export function watchHealth() {
+  poll(LOOK_EVERY_MS, () => reached().length > 0, look);
+  document.addEventListener("visibilitychange", () => (reply = null));
+}
+
+async function look() {
+  // Bad news that a probe has found must not be replaced by the good news of a look without one.
+  const isDue = reply?.json?.verdict !== "healthy" || performance.now() - probedAt >= PROBE_EVERY_MS;
+  // In the lab, probes would clutter the lessons' picture of the log.
+  const probe = isDue && !isLab();
+  if (probe) probedAt = performance.now();
+
+  // Every member gathers the facts of all, so this request needs no relay.
+  const node = nearestMember();
+  const query = new URLSearchParams({ endpoint: routeTo(node).base, ...(probe && { probe }) });
+  const answer = await ask(node, `/v1/diagnosis?${query}`, POLLED);
+  reply = document.hidden ? null : answer;
+}
+
+/** The last diagnosis. Without one, the same fields with the verdict "unknown". */
+export function health() {
+  const problem = contactProblem();
+  if (problem) reply = null;
+  if (reply?.ok && reply.json?.verdict) return reply.json;
+
+  const { title, detail } =
+    problem ??
+    (reply
+      ? { title: "The cluster's health is unknown", detail: `The diagnosis failed: ${why(reply)}` }
+      : { title: "Checking the cluster", detail: "Waiting for the diagnosis." });
+  return { verdict: "unknown", headline: title, summary: detail, findings: [], facts: [], failuresTolerated: null };
+}
