@@ -1,5 +1,7 @@
 """Real clusters for the tests, and requests that the tests send without the page."""
 
+import base64
+import contextlib
 import json
 import os
 import random
@@ -26,27 +28,37 @@ def eventually(attempt):
     return answer
 
 
-def free_ports():
+def free_ports(nodes=NODES):
     """Finds a free port for each node, in a row, and returns the first."""
     while True:
         # Below those that the system gives to connections.
         first = random.randrange(12_000, 32_000)
         try:
-            for port in range(first, first + NODES):
+            for port in range(first, first + nodes):
                 socket.create_server(("127.0.0.1", port)).close()
             return first
         except OSError:
             continue
 
 
-class Cluster:
-    """Three nodes that `bellwether up` runs."""
+def log_in(page, user, password):
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("User").fill(user)
+    dialog.get_by_label("Password").fill(password)
+    dialog.get_by_role("button", name="Log in").click()
 
-    def __init__(self, place, *flags):
-        self.port = free_ports()
+
+class Cluster:
+    """The nodes that `bellwether up` runs."""
+
+    def __init__(self, place, *flags, nodes=NODES):
+        self.nodes = nodes
+        self.port = free_ports(nodes)
         self.url = f"http://localhost:{self.port}"
         self.log = place / "up.log"
         command = [BELLWETHER, "up", "--port", str(self.port), "--data-dir", place / "data", *flags]
+        if nodes != NODES:
+            command[2:2] = ["--nodes", str(nodes)]
         if "--election-timeout-ms" not in flags:
             # Flags behind "--" are the nodes' own.
             command += ["--"] * ("--" not in flags) + ["--election-timeout-ms", str(ELECTION_TIMEOUT_MS)]
@@ -81,6 +93,20 @@ class Cluster:
     def get(self, key):
         return self.ask("GET", f"/key/{urllib.request.quote(key, safe='')}?consistency=linearizable")[1].get("value")
 
+    @contextlib.contextmanager
+    def queue_for_lock(self, name, *clients):
+        """The first client holds the lock, and the others wait for it."""
+        leases = []
+        for client in clients:
+            leases.append(int(self.ask("POST", "/v3/lease/grant", {"TTL": 600})[1]["ID"]))
+            key, value = (base64.b64encode(text.encode()).decode() for text in (f"locks/{name}/{leases[-1]:x}", client))
+            assert self.ask("POST", "/v3/kv/put", {"key": key, "value": value, "lease": str(leases[-1])})[0] == 200
+        try:
+            yield
+        finally:
+            for lease in leases:
+                self.ask("POST", "/v3/lease/revoke", {"ID": str(lease)})
+
     def run(self, *words, text=""):
         """A command of the program, such as `role add designer`."""
         environment = {**os.environ, "BELLWETHER_ENDPOINT": f"http://127.0.0.1:{self.port}"}
@@ -90,14 +116,14 @@ class Cluster:
 
     def states(self):
         """The status of all nodes that answer, by name."""
-        said = [self.ask("GET", "/status?limit=1", node=node)[1] for node in range(1, NODES + 1)]
+        said = [self.ask("GET", "/status?limit=1", node=node)[1] for node in range(1, self.nodes + 1)]
         return {one["nodeId"]: one for one in said if "nodeId" in one}
 
     def leader(self):
         """The name of the leader that all nodes follow, or None."""
         states = self.states().values()
         leaders = {state["leaderId"] for state in states if state["ready"]}
-        return leaders.pop() if len(states) == NODES and len(leaders) == 1 else None
+        return leaders.pop() if len(states) == self.nodes and len(leaders) == 1 else None
 
     def follower(self):
         return next(name for name in self.states() if name != self.leader())
@@ -108,7 +134,7 @@ class Cluster:
         def is_whole():
             # After a pause, a node names its old leader although it has lost touch, and may begin an election.
             read = "/v1/keys?consistency=linearizable&limit=1&keys_only=true"
-            if any(self.ask("GET", read, node=node)[0] not in (200, 401) for node in range(1, NODES + 1)):
+            if any(self.ask("GET", read, node=node)[0] not in (200, 401) for node in range(1, self.nodes + 1)):
                 return None
             return all(state["ready"] for state in self.states().values()) and self.leader()
 
@@ -121,13 +147,13 @@ class Cluster:
             action = {"paused": "resume", "ended": "start"}.get(state)
             if action:
                 self.run("node", action, name, "--data-dir", str(self.log.parent / "data"))
-        for node in range(1, NODES + 1):
+        for node in range(1, self.nodes + 1):
             eventually(lambda node=node: self.ask("DELETE", "/v1/lab/network", node=node)[0] == 200)
         self.wait_until_whole()
 
     def lab_nodes(self):
         """The states of the processes, by name. Any running node asks `up` for them."""
-        for node in range(1, NODES + 1):
+        for node in range(1, self.nodes + 1):
             status, reply = self.ask("GET", "/v1/lab/nodes", node=node)
             if status == 200:
                 return {one["nodeId"]: one["state"] for one in reply["nodes"]}

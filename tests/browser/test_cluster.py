@@ -1,4 +1,4 @@
-"""The first screen: the leader, the state of each member, and the last events."""
+"""The Cluster screen: the leader, the state of each member, and the last events."""
 
 import re
 
@@ -27,22 +27,23 @@ def choose(page, member, action):
 
 
 def test_shows_the_leader_and_what_each_member_says(page, plain):
-    page.goto(plain.url)
+    page.goto(f"{plain.url}/#cluster")
     leader = plain.leader()
     expect(page.get_by_role("heading", level=1)).to_have_text(f"{leader} leads")
-    expect(page).to_have_title(f"{leader} leads · Bellwether")
+    expect(page).to_have_title("The cluster is healthy · Bellwether")
     states = plain.states()
     follows = {name: "–" if name == leader else leader for name in states}
     eventually(lambda: cells(page, "Follows") == follows)
     for name, state in states.items():
         assert state["role"] in cells(page, "Role")[name]
         assert cells(page, "Term")[name] == str(state["term"])
-        assert cells(page, "Last entry")[name] == str(state["lastLogIndex"])
+    # The page's probes add entries.
+    eventually(lambda: cells(page, "Last entry") == {n: str(s["lastLogIndex"]) for n, s in plain.states().items()})
 
 
 def test_shows_writes_as_they_happen(page, plain):
-    page.goto(plain.url)
-    writes = page.locator("figure", has_text="Requests per second").locator(".writes b")
+    page.goto(f"{plain.url}/#cluster")
+    writes = page.locator(".chart", has_text="Requests per second").locator(".writes b")
     expect(writes).to_have_text("0")
     plain.run("bench", "put", "--rate", "50", "--keys", "5", "--clients", "2", "--duration", "2s", "--warmup", "1ms")
     expect(writes).to_have_text(re.compile("[1-9]"))
@@ -62,10 +63,13 @@ DELAY_REPORTS = """{
 
 
 def test_no_follower_seems_to_be_ahead_of_the_leader(page, plain):
-    leader = plain.leader()
+    # The events of the member that serves the page cannot be delayed apart from the others.
+    if plain.leader() == "node-1":
+        plain.run("leader", "move", "node-2")
+    leader = plain.wait_until_whole()
     column = sorted(plain.states()).index(leader)
     page.add_init_script(DELAY_REPORTS.replace("PORT", str(plain.port + column)))
-    page.goto(plain.url)
+    page.goto(f"{plain.url}/#cluster")
     expect(page.get_by_role("heading", level=1)).to_have_text(f"{leader} leads")
     eventually(lambda: list(cells(page, "Follows").values()).count(leader) == 2)
     page.evaluate(
@@ -123,7 +127,7 @@ def test_a_ring_runs_out_while_a_member_hears_no_leader(page, cluster):
 
 
 def test_links_show_their_round_trip(page, plain):
-    page.goto(plain.url)
+    page.goto(f"{plain.url}/#cluster")
     expect(page.locator(".round-trip")).to_have_text([re.compile(r"^[\d.]+ ms$")] * 3)
 
 
@@ -145,7 +149,7 @@ def test_the_headline_names_a_slow_link(page, cluster):
 
 
 def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
-    page.goto(plain.url)
+    page.goto(f"{plain.url}/#cluster")
     revision = plain.put("read", 1)
 
     def shows(series, path):
@@ -157,7 +161,7 @@ def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
         eventually(lambda series=series: shows(series, f"/key/read?min_revision={revision + 1000}&timeout=50"))
 
     # No request has failed since, so only old samples can give this chart a scale.
-    top = page.locator("figure", has_text="Failures per second").locator(".top")
+    top = page.locator(".chart", has_text="Failures per second").locator(".top")
     expect(page.locator(".value.errors b")).to_have_text("0")
     scale = top.inner_text()
     page.reload()

@@ -4,6 +4,7 @@ import re
 
 import pytest
 from playwright.sync_api import expect
+from support import log_in
 
 pytestmark = pytest.mark.expects("status of 401")
 
@@ -23,13 +24,6 @@ def secured(plain):
     plain.run("auth", "enable", text="change-me")
     yield plain
     plain.run("auth", "disable", "--user", "root", "--password-file", "-", text="change-me")
-
-
-def log_in(page, user, password):
-    dialog = page.get_by_role("dialog")
-    dialog.get_by_label("User").fill(user)
-    dialog.get_by_label("Password").fill(password)
-    dialog.get_by_role("button", name="Log in").click()
 
 
 def store(page, value):
@@ -80,3 +74,30 @@ def test_root_writes_and_sees_the_users(page, secured):
     expect(page.get_by_role("listitem").filter(has_text="bob")).to_be_visible()
     page.get_by_role("button", name="root: log out").click()
     expect(page.get_by_role("button", name="log out")).to_have_count(0)
+
+
+def test_a_reader_gets_explanations_instead_of_denied_requests(page, secured):
+    denied = []
+    page.on("response", lambda reply: reply.status == 403 and denied.append(reply.url))
+    page.goto(secured.url)
+    log_in(page, "carol", "rabbit")
+    expect(page.locator(".health .badge")).to_have_text("Healthy")
+    expect(page.locator(".activity").get_by_text("Only users with the role root")).to_have_count(2)
+    expect(page.get_by_text("Only users who may read the prefix locks/")).to_be_visible()
+    page.get_by_role("link", name="Operate").click()
+    expect(page.get_by_text("Only users with the role root can see the users")).to_be_visible()
+    page.wait_for_timeout(1000)
+    assert denied == []
+
+
+def test_a_declined_login_is_not_asked_for_again(page, secured):
+    page.goto(secured.url)
+    page.get_by_role("dialog").get_by_role("button", name="Cancel").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Log in to see the cluster")
+    asked = []
+    page.on("request", lambda request: asked.append(request.url))
+    page.wait_for_timeout(3000)
+    assert asked == []
+    page.get_by_role("button", name="Log in").click()
+    log_in(page, "root", "change-me")
+    expect(page.locator(".health .badge")).to_have_text("Healthy")

@@ -1,4 +1,4 @@
-"""The third screen: what operators do."""
+"""The Operate screen: what operators do."""
 
 import re
 

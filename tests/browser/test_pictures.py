@@ -20,9 +20,21 @@ def take(page, name):
     page.screenshot(path=f"{PLACE}/{name}.png")
 
 
+def test_overview(page, plain):
+    page.set_viewport_size({"width": 1366, "height": 768})
+    with plain.queue_for_lock("nightly-report", "worker-1", "worker-2"):
+        # The charts need some minutes of history.
+        for kind, rate, seconds in [("put", 100, 60), ("put", 300, 50), ("get", 500, 50), ("put", 200, 70)]:
+            plain.run("bench", kind, "--rate", str(rate), "--keys", "500", "--duration", f"{seconds}s")
+        page.goto(plain.url)
+        page.get_by_label("Time span").select_option(label="Last 5 minutes")
+        page.wait_for_timeout(3000)
+        take(page, "overview")
+
+
 def test_cluster(page, plain):
     page.set_viewport_size(SIZE)
-    page.goto(plain.url)
+    page.goto(f"{plain.url}/#cluster")
     load = ["bench", "put", "--rate", "300", "--clients", "8", "--keys", "50", "--duration", "40s"]
     environment = {**os.environ, "BELLWETHER_ENDPOINT": f"http://127.0.0.1:{plain.port}"}
     bench = subprocess.Popen([BELLWETHER, *load], env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

@@ -6,7 +6,7 @@ from conftest import WIDE
 from playwright.sync_api import expect
 from support import eventually
 
-SCREENS = ["cluster", "keys/config%2Flimits", "operate", "lab"]
+SCREENS = ["overview", "cluster", "keys/config%2Flimits", "operate", "lab"]
 PHONE = {"width": 390, "height": 844}
 SERIOUS = ["serious", "critical"]
 

@@ -10,9 +10,9 @@ from playwright.sync_api import expect
 
 def test_nothing_offers_to_break_it(page, plain):
     page.goto(plain.url)
-    expect(page.get_by_role("heading", level=1)).to_have_text(f"{plain.leader()} leads")
+    expect(page.get_by_role("heading", level=1)).to_have_text("The cluster is healthy.")
     expect(page.get_by_role("navigation", name="Screens").get_by_role("link")).to_have_text(
-        ["Cluster", "Keys", "Operate"]
+        ["Overview", "Cluster", "Keys", "Operate"]
     )
     expect(page.get_by_label("Warning")).to_be_hidden()
     assert plain.ask("GET", "/v1/lab/nodes")[0] == 404
