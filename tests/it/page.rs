@@ -22,7 +22,9 @@ async fn every_node_tells_what_happens_to_it() {
     let by_leader =
         ["event: node", "Became LEADER", r#""role":"leader""#, r#""granted":true"#, r#""kind":"heartbeat""#];
     hear_events(&cluster, leader, &by_leader).await;
-    hear_events(&cluster, (leader + 1) % 3, &["event: node", r#""role":"follower""#]).await;
+    hear_events(&cluster, leader, &[r#""election":{"step":"won","term":"#]).await;
+    let by_follower = ["event: node", r#""role":"follower""#, r#""election":{"step":"followed","term":"#];
+    hear_events(&cluster, (leader + 1) % 3, &by_follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,6 +36,8 @@ async fn the_page_runs_only_its_own_scripts() {
         page.header("content-security-policy").is_some_and(|policy| policy.contains("script-src 'self'"))
     );
     cluster.get(0, "/ui/main.js").await.expect(200);
+    cluster.get(0, "/ui/shared/http.js").await.expect(200);
+    cluster.get(0, "/ui/shared").await.expect(404);
     cluster.get(0, "/ui/../main.rs").await.expect(404);
 }
 

@@ -1,0 +1,47 @@
+// The findings of `bellwether doctor`: the worst one in a few lines, which open to all of them with their advice.
+
+import { on } from "../shared/cluster.js";
+import { el, reconcile, setAttribute, setText } from "../shared/dom.js";
+import { health, SEVERITIES } from "../shared/health.js";
+
+export function makeFindings() {
+  const [title, lead, summary] = [el("b"), el("span"), el("p", { class: "quiet" })];
+  const list = makeFindingList();
+  const element = el("details", { class: "findings" }, el("summary", {}, title, lead), list.element, summary);
+  // The members of a recording cannot be asked.
+  on("reset", () => (element.hidden = true));
+
+  const update = () => {
+    const report = health();
+    const [worst, ...others] = report.findings;
+    const more = others.length > 0 ? ` (${others.length} more)` : "";
+    setAttribute(element, "class", `findings ${worst?.severity ?? ""}`);
+    setText(title, worst ? heading(worst) + more : report.headline);
+    setText(lead, worst?.evidence ?? report.summary);
+    setText(summary, report.summary);
+    list.show(report.findings);
+  };
+  return { element, update };
+}
+
+/** Each finding with its evidence, its advice and its command. */
+export function makeFindingList() {
+  const element = el("ul", { class: "finding-list" });
+  const show = (findings) =>
+    reconcile(
+      element,
+      findings,
+      // Titles contain figures that change, and a new element would lose the user's selection.
+      (finding, index) => `${index}\n${finding.cause}`,
+      () => el("li", {}, el("b"), el("p"), el("code")),
+      ({ children }, finding) => {
+        const texts = [heading(finding), `${finding.evidence} ${finding.advice}`, finding.command];
+        texts.forEach((text, index) => setText(children[index], text));
+      },
+    );
+  return { element, show };
+}
+
+function heading({ severity, title }) {
+  return `${SEVERITIES[severity]}: ${title}`;
+}
