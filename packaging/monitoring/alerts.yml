@@ -1,15 +1,28 @@
 # Alert rules for Prometheus. They expect one scrape job for each cluster.
-# `bellwether doctor` shows the evidence for most of them, and the next step.
+# bellwether_finding has the verdict of `bellwether doctor`, which also shows the evidence and the next step.
+# A rule has a threshold of its own only if it needs several nodes, a trend, or the name of another member.
 groups:
   - name: bellwether
     rules:
-      - alert: BellwetherMemberDown
-        expr: up == 0 and on (job) count by (job) (last_over_time(bellwether_has_leader[1d]))
+      - alert: BellwetherSeriousFinding
+        expr: group by (job, cause) (bellwether_finding{severity="serious"})
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} does not answer scrapes."
+          summary: "{{ $labels.job }} has a serious problem: {{ $labels.cause }}. Run `bellwether doctor`."
+
+      # The nodes know who is a member, whereas `up` has strangers and removed members, and lacks deleted pods.
+      # If no node is left to tell, only the past shows that the job had a cluster.
+      - alert: BellwetherMemberDown
+        expr: |
+          max by (job, member) (bellwether_member_up) == 0
+          or (group by (job) (last_over_time(bellwether_has_leader[30d])) unless on (job) bellwether_has_leader)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ or $labels.member "Every member" }} of {{ $labels.job }} is down.'
 
       - alert: BellwetherNoLeader
         expr: bellwether_has_leader == 0
@@ -27,7 +40,7 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from the other members."
 
       - alert: BellwetherDiskHangs
-        expr: bellwether_log_stalled_seconds >= 2
+        expr: group without (severity) (bellwether_finding{cause="hung-disk", severity!="note"})
         for: 30s
         labels:
           severity: critical
@@ -51,12 +64,12 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within a day."
 
       - alert: BellwetherSlowDisk
-        expr: rate(bellwether_log_fsync_duration_seconds_sum[5m]) / rate(bellwether_log_fsync_duration_seconds_count[5m]) >= 0.05
+        expr: group without (severity) (bellwether_finding{cause="slow-disk", severity!="note"})
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "An fsync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+          summary: "The disk of {{ $labels.instance }} is slow."
 
       - alert: BellwetherSlowReplication
         expr: bellwether_replication_seconds >= 0.35
@@ -75,7 +88,7 @@ groups:
           summary: "{{ $labels.member }} lags behind the leader."
 
       - alert: BellwetherCpuStarved
-        expr: bellwether_scheduling_delay_seconds >= 0.05
+        expr: group without (severity) (bellwether_finding{cause="cpu-starved", severity!="note"})
         for: 5m
         labels:
           severity: warning
@@ -83,15 +96,15 @@ groups:
           summary: "{{ $labels.instance }} is short of CPU time."
 
       - alert: BellwetherMemoryLow
-        expr: process_resident_memory_bytes / bellwether_memory_limit_bytes >= 0.85
+        expr: group without (severity) (bellwether_finding{cause="memory", severity!="note"})
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit."
+          summary: "{{ $labels.instance }} is close to its memory limit."
 
       - alert: BellwetherFrequentElections
-        expr: max by (job) (delta(bellwether_term[10m]) and min_over_time(bellwether_term[10m]) > 0) >= 4
+        expr: group by (job) (bellwether_finding{cause="elections", severity!="note"})
         labels:
           severity: warning
         annotations:
@@ -106,16 +119,23 @@ groups:
           summary: "Requests to {{ $labels.instance }} time out."
 
       - alert: BellwetherCertificateExpires
-        expr: bellwether_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        expr: group without (severity) (bellwether_finding{cause="certificate", severity!="note"})
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.file }} of {{ $labels.instance }} expires within 30 days."
+          summary: "A certificate of {{ $labels.instance }} expires soon, or has expired."
 
+      # Only the node that sent a backup knows of it. A new cluster has eight days for its first one: the offset
+      # shows its age despite restarts, and the uptime does so if Prometheus has less history.
       - alert: BellwetherBackupIsOld
-        expr: min by (job) (bellwether_backup_age_seconds) >= 8 * 86400
+        expr: |
+          min by (job) (bellwether_backup_age_seconds) >= 8 * 86400
+          or group by (job) (
+            (bellwether_store_keys > 0 and time() - process_start_time_seconds >= 8 * 86400)
+            or (bellwether_store_keys > 0 and on (job) bellwether_store_keys offset 8d > 0)
+          ) unless on (job) bellwether_backup_age_seconds
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          summary: "{{ $labels.job }} has had no backup for eight days."

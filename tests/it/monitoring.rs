@@ -9,8 +9,8 @@ const FILES: [&str; 2] = [
     include_str!("../../packaging/monitoring/alerts.yml"),
     include_str!("../../packaging/monitoring/dashboard.json"),
 ];
-/// This has a type on every node, but a series only in a container with a limit.
-const MEMORY_LIMIT: &str = "bellwether_memory_limit_bytes";
+/// These have a type on every node, but a series only in a container with a limit, or when something is wrong.
+const WITHOUT_SERIES: [&str; 2] = ["bellwether_memory_limit_bytes", "bellwether_finding"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_of_the_alerts_and_the_dashboard_exists() {
@@ -28,7 +28,7 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists() {
             join_all((0..8).map(|_| cluster.send(i, Request::put("/key/a", "1")))).await;
             shown += &cluster.get(i, "/metrics").await.text();
         }
-        let exists = |name: &str| match name == MEMORY_LIMIT {
+        let exists = |name: &str| match WITHOUT_SERIES.contains(&name) {
             true => shown.contains(&format!("# TYPE {name} ")),
             false => shown.lines().any(|line| line.split(['{', ' ']).next() == Some(name)),
         };
