@@ -1,11 +1,42 @@
 # Three nodes in Kubernetes. Clients use http://bellwether:4000.
+# Do not edit: packaging/kubernetes/generate makes this file from the Helm chart.
 #
-#   docker build -t bellwether:0.3.0 .    # and push the image to where the cluster finds it
+# Build the image (docs/guides/kubernetes.md), and create the secret that authenticates members:
+#
 #   kubectl create secret generic bellwether --from-literal=cluster="$(openssl rand -base64 32)"
 #   kubectl apply -f packaging/kubernetes/bellwether.yaml
 #
 # kustomization.yaml makes the secret, too, and is a base for overlays.
-# Members identify each other by the secret.
+---
+# The members that remain must be a majority, so no more than one may be stopped on purpose.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: bellwether
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: bellwether}}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: bellwether
+---
+# A node reads the size of its own StatefulSet, to know which members there should be.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: bellwether
+rules:
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: bellwether
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bellwether}
+subjects: [{kind: ServiceAccount, name: bellwether}]
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +44,8 @@ metadata:
   labels: {app: bellwether}
 spec:
   selector: {app: bellwether}
-  ports: [{name: client, port: 4000}]
+  ports:
+    - {name: client, port: 4000}
 ---
 # The names by which members find each other, also before they are ready.
 apiVersion: v1
@@ -26,15 +58,6 @@ spec:
   publishNotReadyAddresses: true
   selector: {app: bellwether}
   ports: [{name: member, port: 4000}, {name: metrics, port: 4001}]
----
-# Two of three nodes are a majority, so no more than one may be stopped on purpose.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: bellwether
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: bellwether}}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -52,11 +75,12 @@ spec:
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "4001"
-        # The parts of the members' URLs. Kustomize renames them with their objects (names.yaml).
-        bellwether-stateful-set: bellwether
+        # A part of the members' URLs. Kustomize renames it with the Service (names.yaml).
         bellwether-members-service: bellwether-members
     spec:
-      terminationGracePeriodSeconds: 15
+      serviceAccountName: bellwether
+      # After a scale-down, a node removes the surplus members before it ends.
+      terminationGracePeriodSeconds: 45
       # Otherwise Kubernetes sets variables such as BELLWETHER_PORT, which look like settings.
       enableServiceLinks: false
       securityContext:
@@ -74,29 +98,30 @@ spec:
       containers:
         - name: bellwether
           image: bellwether:0.3.0
-          ports: [{name: client, containerPort: 4000}, {name: health, containerPort: 4001}]
-          # The node fits its caches to the limit. It needs at least 64Mi.
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 1Gi}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 250m
+              memory: 512Mi
+          ports: [{name: client, containerPort: 4000}, {name: health, containerPort: 4001}]
           env:
-            - name: STATEFUL_SET
-              valueFrom: {fieldRef: {fieldPath: "metadata.annotations['bellwether-stateful-set']"}}
             - name: MEMBERS_SERVICE
               valueFrom: {fieldRef: {fieldPath: "metadata.annotations['bellwether-members-service']"}}
             - name: BELLWETHER_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: BELLWETHER_FOLLOW_STATEFUL_SET, value: "true"}
+            - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
+            # Probes and Prometheus have no certificate, so they need a port without TLS.
+            - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}
             - name: BELLWETHER_ADVERTISE_URL
               value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
-            # All nodes, including this one. The list stays as it is: to add nodes later, start them with
-            # JOIN (docs/guides/operations.md).
-            - name: BELLWETHER_PEERS
-              value: http://$(STATEFUL_SET)-0.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-1.$(MEMBERS_SERVICE):4000,http://$(STATEFUL_SET)-2.$(MEMBERS_SERVICE):4000
-            - name: BELLWETHER_CLUSTER_SECRET_FILE
-              value: /secret/cluster
-            # Probes and Prometheus have no certificate, so they need a port without TLS.
-            - name: BELLWETHER_LISTEN_METRICS_URLS
-              value: http://0.0.0.0:4001
+            # For `kubectl exec POD -- bellwether get KEY`.
+            - {name: BELLWETHER_ENDPOINT, value: "http://127.0.0.1:4000"}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
@@ -113,10 +138,9 @@ spec:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
             timeoutSeconds: 2
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          # The Service sends new connections to a stopping pod until kube-proxy has caught up.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "3"]}}
       volumes:
         - name: secret
           secret: {secretName: bellwether}

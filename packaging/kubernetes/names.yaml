@@ -7,7 +7,7 @@ nameReference:
   - kind: StatefulSet
     group: apps
     fieldSpecs:
-      - {kind: StatefulSet, path: spec/template/metadata/annotations/bellwether-stateful-set}
+      - {kind: Role, path: rules/resourceNames}
       # With labels of their own, two clusters in one namespace do not select each other's pods.
       - {kind: StatefulSet, path: spec/template/metadata/labels/app}
       - {kind: StatefulSet, path: spec/selector/matchLabels/app}

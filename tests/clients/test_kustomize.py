@@ -42,14 +42,16 @@ def test_the_members_find_each_other(tmp_path: Path, overlay: dict[str, str]) ->
     pod, service = members["template"], members["serviceName"]
 
     assert named["Service", service]["spec"]["clusterIP"] == "None"
-    urls = [f"http://{name}-{number}.{service}:4000" for number in range(3)]
-    variables = environment(pod, f"{name}-1")
-    assert variables["BELLWETHER_PEERS"].split(",") == urls
-    assert variables["BELLWETHER_ADVERTISE_URL"] == urls[1]
+    assert environment(pod, f"{name}-1")["BELLWETHER_ADVERTISE_URL"] == f"http://{name}-1.{service}:4000"
     assert ("Secret", pod["spec"]["volumes"][0]["secret"]["secretName"]) in named
 
+    # A node may read the size of its own StatefulSet.
+    binding, account = named["RoleBinding", name], named["ServiceAccount", pod["spec"]["serviceAccountName"]]
+    assert [subject["name"] for subject in binding["subjects"]] == [account["metadata"]["name"]]
+    assert named["Role", binding["roleRef"]["name"]]["rules"][0]["resourceNames"] == [name]
+
     # Two clusters in one namespace must not select each other's pods.
-    selectors = [one["spec"]["selector"] for one in objects if one["kind"] != "Secret"]
+    selectors = [one["spec"]["selector"] for one in objects if "spec" in one]
     spread = pod["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
     for selector in [*selectors, spread[0]["podAffinityTerm"]["labelSelector"], pod["metadata"]["labels"]]:
         assert selector.get("matchLabels", selector) == {"app": name}

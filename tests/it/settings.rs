@@ -88,14 +88,13 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
         let is_in_name = |c: &char| c.is_ascii_uppercase() || *c == '_';
         after.map(|rest| rest.chars().take_while(is_in_name).collect()).collect()
     };
-    for name in [names(&pods), names(&unit)].concat() {
+    // ENDPOINT is for the command line.
+    for name in [names(&pods), names(&unit)].concat().into_iter().filter(|name| name != "ENDPOINT") {
         assert!(settings.contains(&format!("| `{name}` |")), "there is no setting {name}");
     }
     assert!(pods.contains(&format!("image: bellwether:{}\n", env!("CARGO_PKG_VERSION"))));
     // All probes use the port that needs no certificate.
-    assert!(
-        pods.contains("{name: health, containerPort: 4001}") && pods.contains("value: http://0.0.0.0:4001")
-    );
+    assert!(pods.contains("{name: health, containerPort: 4001}") && pods.contains("http://[::]:4001"));
     assert_eq!(pods.matches("port: health}").count(), 3);
     for line in ["StartLimitIntervalSec=0", "ProcSubset=all", "enableServiceLinks: false"] {
         assert!(unit.contains(line) || pods.contains(line), "{line} is missing");

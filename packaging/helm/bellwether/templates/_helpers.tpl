@@ -1,0 +1,71 @@
+{{- define "bellwether.name" -}}
+{{ .Values.name | default .Release.Name }}
+{{- end }}
+
+{{- define "bellwether.url" -}}
+http{{ if .Values.tlsSecret }}s{{ end }}://{{ include "bellwether.name" . }}.{{ .Release.Namespace }}.svc:4000
+{{- end }}
+
+{{/* What all pods have in common. With bellwether.container, it meets the restricted Pod Security Standard. */}}
+{{- define "bellwether.pod" -}}
+# Otherwise Kubernetes sets variables such as BELLWETHER_PORT, which look like settings.
+enableServiceLinks: false
+securityContext:
+  runAsUser: 10001
+  runAsNonRoot: true
+  fsGroup: 10001
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "bellwether.container" -}}
+image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | include "bellwether.text" }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+resources:
+  {{- toYaml .Values.resources | nindent 2 }}
+{{- end }}
+
+{{/* Helm would print the number 5000000 of a values file as 5e+06. */}}
+{{- define "bellwether.text" -}}
+{{ kindIs "string" . | ternary . (toJson .) }}
+{{- end }}
+
+{{/* The variables, mounts and volumes with which the command line trusts the cluster and logs in. */}}
+{{- define "bellwether.clientEnv" -}}
+{{- if .Values.tlsSecret }}
+- {name: BELLWETHER_CACERT, value: /tls/ca.crt}
+{{- end }}
+{{- if .Values.rootPasswordSecret }}
+- {name: BELLWETHER_USER, value: root}
+- {name: BELLWETHER_PASSWORD_FILE, value: /login/password}
+{{- end }}
+{{- end }}
+
+{{- define "bellwether.clientMounts" -}}
+{{- if .Values.tlsSecret }}
+- {name: tls, mountPath: /tls, readOnly: true}
+{{- end }}
+{{- if .Values.rootPasswordSecret }}
+- {name: login, mountPath: /login, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "bellwether.clientVolumes" -}}
+{{- with .Values.tlsSecret }}
+- {name: tls, secret: {secretName: {{ quote . }}}}
+{{- end }}
+{{- with .Values.rootPasswordSecret }}
+- {name: login, secret: {secretName: {{ quote . }}}}
+{{- end }}
+{{- end }}

@@ -1,0 +1,39 @@
+{{- /* During a restore, the first member has the volume, which perhaps only one machine can mount. */}}
+{{- if and .Values.backup.claim (not .Values.restore) }}
+{{- $name := printf "%s-backup" (include "bellwether.name" .) }}
+# Not a CronJob, because only `snapshot save --every` deletes old backups.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+spec:
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: {{ $name }}}}
+  template:
+    metadata:
+      labels: {app: {{ $name }}}
+    spec:
+      automountServiceAccountToken: false
+      # An interrupted backup does no harm, because a file gets its name only when it is complete.
+      terminationGracePeriodSeconds: 1
+      {{- include "bellwether.pod" . | nindent 6 }}
+      containers:
+        - name: backup
+          {{- include "bellwether.container" . | nindent 10 }}
+          # The schedule begins with a backup, and after a failure it would wait for a whole interval.
+          command:
+            - sh
+            - -c
+            - |
+              until bellwether status; do sleep 2; done
+              exec bellwether snapshot save --every {{ .Values.backup.every }} --keep {{ int .Values.backup.keep }} /backups
+          env:
+            - {name: BELLWETHER_ENDPOINT, value: {{ include "bellwether.url" . | quote }}}
+            {{- include "bellwether.clientEnv" . | indent 12 }}
+          volumeMounts:
+            - {name: backups, mountPath: /backups}
+            {{- include "bellwether.clientMounts" . | indent 12 }}
+      volumes:
+        - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
+        {{- include "bellwether.clientVolumes" . | indent 8 }}
+{{- end }}

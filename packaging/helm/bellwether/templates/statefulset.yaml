@@ -1,0 +1,107 @@
+{{- $name := include "bellwether.name" . -}}
+# The members that remain must be a majority, so no more than one may be stopped on purpose.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: {{ $name }}}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+spec:
+  serviceName: {{ $name }}-members
+  replicas: {{ .Values.replicas }}
+  # The nodes of a new cluster wait for each other.
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: {{ $name }}}}
+  template:
+    metadata:
+      labels: {app: {{ $name }}}
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "4001"
+        # A part of the members' URLs. Kustomize renames it with the Service (names.yaml).
+        bellwether-members-service: {{ $name }}-members
+    spec:
+      serviceAccountName: {{ $name }}
+      # After a scale-down, a node removes the surplus members before it ends.
+      terminationGracePeriodSeconds: 45
+      {{- include "bellwether.pod" . | nindent 6 }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: {{ $name }}}}
+      {{- if .Values.spreadOverZones }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {matchLabels: {app: {{ $name }}}}
+      {{- end }}
+      {{- if .Values.restore }}
+      initContainers:
+        {{- include "bellwether.restore" . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: bellwether
+          {{- include "bellwether.container" . | nindent 10 }}
+          ports: [{name: client, containerPort: 4000}, {name: health, containerPort: 4001}]
+          env:
+            {{- include "bellwether.nodeEnv" . | nindent 12 }}
+          volumeMounts:
+            {{- include "bellwether.nodeMounts" . | nindent 12 }}
+          {{- if .Values.rootPasswordSecret }}
+          # A pod is not ready before this succeeds, so the Service never leads to a node without authentication.
+          # The check needs no login, and so survives a change of the password. It may wait a day for a quorum.
+          startupProbe:
+            exec:
+              command:
+                - sh
+                - -c
+                - >-
+                  [ "$(unset BELLWETHER_USER BELLWETHER_PASSWORD_FILE; bellwether auth status)" = enabled ]
+                  || bellwether auth enable </login/password
+            failureThreshold: 86400
+            periodSeconds: 1
+            timeoutSeconds: 15
+          {{- else }}
+          # A node answers /livez within a second of its start, also while it reads a large store.
+          startupProbe:
+            httpGet: {path: /livez, port: health}
+            failureThreshold: 60
+            periodSeconds: 1
+          {{- end }}
+          livenessProbe:
+            httpGet: {path: /livez, port: health}
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: {path: /readyz, port: health}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # The Service sends new connections to a stopping pod until kube-proxy has caught up.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "3"]}}
+      volumes:
+        - name: secret
+          secret: {secretName: {{ .Values.clusterSecret | default $name }}}
+        {{- with include "bellwether.clientVolumes" . }}{{ indent 8 . }}{{ end }}
+        {{- if .Values.restore }}
+        - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}

@@ -1,0 +1,22 @@
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ include "bellwether.name" . }}-test
+  annotations:
+    helm.sh/hook: test
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  {{- include "bellwether.pod" . | nindent 2 }}
+  containers:
+    - name: test
+      {{- include "bellwether.container" . | nindent 6 }}
+      # A linearizable read needs a quorum, and `doctor` examines every member. Neither changes a key.
+      command: [sh, -c, "bellwether get --prefix helm-test/ && bellwether doctor"]
+      env:
+        - {name: BELLWETHER_ENDPOINT, value: {{ include "bellwether.url" . | quote }}}
+        {{- include "bellwether.clientEnv" . | indent 8 }}
+      volumeMounts:
+        {{- include "bellwether.clientMounts" . | indent 8 }}
+  volumes:
+    {{- include "bellwether.clientVolumes" . | indent 4 }}

@@ -1,0 +1,60 @@
+# docs/guides/kubernetes.md explains these values. Every Secret and claim must be in the release's namespace.
+
+# The name of the Service and the StatefulSet. The default is the release's name.
+name: ""
+
+# The number of members. Three tolerate one failure, and five tolerate two. 0 stops the cluster and keeps its data.
+replicas: 3
+
+image:
+  # No image is published: build one from the Dockerfile.
+  repository: bellwether
+  # The default is the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# The volume of each member. Kubernetes does not let an upgrade change these.
+storage:
+  size: 10Gi
+  className: ""
+
+# A node fits its caches to the memory limit. It needs at least 64Mi.
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 1Gi}
+
+# Further settings from docs/reference/configuration.md, such as {LOG_FORMAT: json}.
+settings: {}
+
+# Serve clients on etcd's port 2379, in addition to 4000.
+etcdPort: false
+
+# A Secret whose key `cluster` authenticates members to each other. The default is one that the chart generates.
+# Set this if `helm template` renders the chart, as in Argo CD.
+clusterSecret: ""
+# A Secret with tls.crt, tls.key and ca.crt. It turns on TLS.
+tlsSecret: ""
+# A Secret whose key `password` is the password of the user root. It turns on authentication.
+rootPasswordSecret: ""
+
+backup:
+  # A PersistentVolumeClaim for backups. It turns on the schedule.
+  claim: ""
+  every: 1h
+  keep: 24
+
+# A file in backup.claim, from which `helm install` creates the cluster. It needs replicas=1.
+restore: ""
+
+# Spread the members evenly over zones. Nodes without the label topology.kubernetes.io/zone then get none.
+spreadOverZones: false
+nodeSelector: {}
+tolerations: []
+
+# Objects for the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  # The text of a rule file: --set-file monitoring.rules=packaging/monitoring/alerts.yml
+  rules: ""
+  # The labels by which your Prometheus selects both.
+  labels: {}
