@@ -13,6 +13,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -109,7 +110,9 @@ class Cluster:
                     assert status in (200, 201), (status, body)
                     self.acknowledged.add(key)
                 except (AssertionError, OSError, http.client.HTTPException) as error:
-                    failures.append(f"{time.strftime('%T')} {error!r}")
+                    # The function tells a failed connection from a missing response.
+                    place = traceback.extract_tb(error.__traceback__)[-1].name
+                    failures.append(f"{time.strftime('%T')} {error!r} in {place}")
 
         writer = threading.Thread(target=write)
         writer.start()
