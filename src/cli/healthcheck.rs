@@ -50,7 +50,8 @@ fn local_url(config: &Config) -> String {
         ListenAddress::Unix(_) => None,
     });
     let ip: IpAddr = config.listen.parse().expect("the settings are valid");
-    let (mut address, uses_tls) = extra.unwrap_or((SocketAddr::new(ip, config.port), config.tls.clients.is_some()));
+    let (mut address, uses_tls) =
+        extra.unwrap_or((SocketAddr::new(ip, config.port), config.tls.clients.is_some()));
 
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -61,8 +61,9 @@ impl Serve {
             return dry_run::describe(&config);
         }
         config.supervisor = self.control;
-        logging::init(&given.log, config.name.as_str())
-            .map_err(|error| Failure::error(format!("cannot start the thread that writes the log: {error}")))?;
+        logging::init(&given.log, config.name.as_str()).map_err(|error| {
+            Failure::error(format!("cannot start the thread that writes the log: {error}"))
+        })?;
         for warning in warnings {
             tracing::warn!("{warning}");
         }
@@ -85,20 +86,20 @@ impl Serve {
 }
 
 fn serve(config: Config, exit_with_stdin: bool) -> Result<(), Failure> {
-        if exit_with_stdin {
-            watch_stdin()?;
-        }
-        // The runtime of the core. `bellwether_server::serve` starts the serving threads (`bellwether_base::env::threads`).
-        let runtime = endpoints::runtime()?;
-        // A separate task, because waking the future inside `block_on` costs a system call.
-        let serving = runtime.spawn(bellwether_server::serve::run(config));
-        let outcome = runtime.block_on(serving);
-        runtime.shutdown_background();
-        let outcome = outcome.map_err(|error| Failure::error(format!("this node stopped: {error}")))?;
-        outcome.map_err(|error| {
-            let exit = if error.is::<OnlyDirectoryLost>() { Exit::DirectoryLost } else { Exit::Error };
-            Failure::new(exit, format!("{error:#}"))
-        })
+    if exit_with_stdin {
+        watch_stdin()?;
+    }
+    // The runtime of the core. `bellwether_server::serve` starts the serving threads (`bellwether_base::env::threads`).
+    let runtime = endpoints::runtime()?;
+    // A separate task, because waking the future inside `block_on` costs a system call.
+    let serving = runtime.spawn(bellwether_server::serve::run(config));
+    let outcome = runtime.block_on(serving);
+    runtime.shutdown_background();
+    let outcome = outcome.map_err(|error| Failure::error(format!("this node stopped: {error}")))?;
+    outcome.map_err(|error| {
+        let exit = if error.is::<OnlyDirectoryLost>() { Exit::DirectoryLost } else { Exit::Error };
+        Failure::new(exit, format!("{error:#}"))
+    })
 }
 
 /// Returns a peer on another machine, if this node accepts connections from its own machine only.

@@ -1,4 +1,5 @@
-//! `bellwether doctor` in front of real clusters: each test injects one cause, and expects it as the first finding.
+//! `bellwether doctor` in front of real clusters: each test injects one cause, and expects its finding.
+//! `tests/health` has the faults that need root, and the clusters that must have no finding at all.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
@@ -46,8 +47,8 @@ async fn finds(cluster: &Cluster, severity: &str, cause: &str, nodes: &[usize]) 
     finds_with(cluster, &[], severity, cause, nodes).await
 }
 
-/// Waits until this is the first finding, and returns the report. Other tests may really slow the machine down, so
-/// the warnings and notes about that are left out.
+/// Waits until the report has this finding, and returns the report. A serious one must be the first. A warning may
+/// follow those about the machine, which other tests really slow down, so it is moved to the front for the caller.
 async fn finds_with(
     cluster: &Cluster,
     flags: &[&str],
@@ -60,16 +61,17 @@ async fn finds_with(
     eventually(PROMISED, || async {
         sleep(Duration::from_millis(250)).await;
         let mut report = report(cluster, flags).await?;
-        report["findings"].as_array_mut().expect("a list").retain(|finding| {
-            let is_of_machine =
-                ["cpu-starved", "slow-disk", "slow-link"].iter().any(|it| finding["cause"] == *it);
-            !is_of_machine || finding["severity"] == "serious"
-        });
-        let first = &report["findings"][0];
-        let is_it = (severity == ANY || first["severity"] == severity)
-            && first["cause"] == cause
-            && first["nodes"] == json!(nodes);
-        if is_it { Ok(report) } else { Err(format!("{report:#}")) }
+        let findings = report["findings"].as_array_mut().expect("a list");
+        let is_it = |it: &Value| {
+            (severity == ANY || it["severity"] == severity)
+                && it["cause"] == cause
+                && it["nodes"] == json!(nodes)
+        };
+        match findings.iter().position(is_it) {
+            Some(place) if place == 0 || severity != "serious" => findings.swap(0, place),
+            _ => return Err(format!("{report:#}")),
+        }
+        Ok(report)
     })
     .await
 }
@@ -211,7 +213,19 @@ async fn a_lagging_member() {
     let (lab, leader, follower, _load) = busy_lab().await;
     // Heartbeats still pass, and no entry is acknowledged whose time could be measured.
     lab.spoil(leader, follower, slow(60_000)).await;
+    let mut watch = crate::support::Events::open(lab.cluster.port(follower), "/v1/watch?prefix=load/", None)
+        .await
+        .expect("a watch");
     assert_eq!(finds(&lab.cluster, "serious", "lag", &[follower]).await["failuresTolerated"], 0);
+
+    // Clients are told to move on, until the node has caught up.
+    let unready = lab.cluster.ask_until(follower, Request::get("/readyz"), 503).await.text();
+    assert!(unready.contains("stopped applying"), "{unready}");
+    let ends = async { while watch.next().await.is_ok() {} };
+    tokio::time::timeout(PROMISED, ends).await.expect("the watch ends");
+    lab.cluster.get(follower, "/v1/watch?prefix=load/").await.expect(503);
+    lab.heal().await;
+    lab.cluster.ask_until(follower, Request::get("/readyz"), 200).await;
 }
 
 /// A CPU limit stops a process for most of each period, and so does this test.
@@ -383,7 +397,7 @@ async fn distance_is_explained_but_not_serious() {
     stays_calm(cluster).await;
     eventually(PATIENCE, || async {
         let text = told(&doctor(cluster, &[]).await);
-        if text.contains("note: The network from") { Ok(()) } else { Err(text) }
+        if text.contains("Members are up to") { Ok(()) } else { Err(text) }
     })
     .await;
 }
@@ -422,7 +436,48 @@ async fn a_login_is_needed_and_works_without_a_quorum() {
     finds_with(&cluster, &flags, "serious", "no-quorum", &others(leader)).await;
 }
 
-/// The page gets its findings in this way.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_raised_alarm_and_the_command_that_clears_it() {
+    let cluster = Cluster::started(1, &[]).await;
+    let revision = cluster.ask_until(0, Request::put("/key/a", "1"), 200).await.json()["revision"].clone();
+    let alarm = json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "7"}).to_string();
+    cluster.post(0, "/v3/maintenance/alarm", &alarm).await.expect(200);
+
+    let found = finds(&cluster, "serious", "alarm", &[]).await;
+    assert_eq!(found["verdict"], "unavailable");
+    let metrics = cluster.get(0, "/metrics").await.text();
+    assert!(metrics.contains(r#"bellwether_finding{cause="alarm",severity="serious"} 1"#), "{metrics}");
+    assert!(cluster.get(0, "/readyz").await.expect(200).text().contains("NOSPACE"));
+    assert_eq!(cluster.status(0).await.expect("a status")["revision"], revision, "a probe changes nothing");
+
+    paste(&found, &cluster.data_dir(0));
+    cluster.put(0, "/key/a", "2").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashes_are_remembered_across_restarts() {
+    let cluster = Cluster::started(1, &[]).await;
+    for crashes in 1..=3 {
+        cluster.wait_leader().await;
+        cluster.kill9(0);
+        cluster.start(0).await;
+        eventually(PATIENCE, || async {
+            let kept: Value = serde_json::from_slice(
+                &std::fs::read(cluster.data_dir(0).join("incidents")).unwrap_or_default(),
+            )
+            .unwrap_or_default();
+            if kept["crashes"].as_array().map(Vec::len) == Some(crashes) {
+                Ok(())
+            } else {
+                Err(kept.to_string())
+            }
+        })
+        .await;
+    }
+    finds(&cluster, "serious", "restarts", &[0]).await;
+}
+
+/// A client that reaches several nodes can get its findings in this way.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_gives_the_same_diagnosis_as_the_command() {
     let cluster = with_odd_node("ACK", "all").await;

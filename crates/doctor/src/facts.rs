@@ -87,6 +87,8 @@ pub struct Facts {
     pub has_stopped_applying: bool,
     /// This node declines the leadership, because its large packets are lost.
     pub loses_large_packets: bool,
+    /// Of about 50 timers of the consensus thread in the last ten seconds, those that ran at least 15 ms late.
+    pub late_timers: u64,
     /// Times at which the consensus thread did not run for at least half a second.
     pub pauses: Option<Episodes>,
     /// The CPU quota of the container or service, and the share of the last ten seconds in which it ran out.

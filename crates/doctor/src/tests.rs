@@ -143,7 +143,7 @@ fn a_command_has_the_flags_of_the_client_as_words() {
 fn a_client_is_heavy_by_its_share_of_all_nodes_and_serious_by_its_effect() {
     let mut survey = healthy(3);
     for facts in &mut survey.facts {
-        facts.requests_per_second = 400.0;
+        (facts.requests_per_second, facts.reads) = (400.0, Some(Latency { count: 4000, ms: 1.0 }));
         facts.busiest_client =
             Some(Client { address: facts.node_id.clone(), user: None, requests_per_second: 400.0 });
     }
@@ -164,4 +164,51 @@ fn a_starved_node_is_not_proposed_as_the_leader() {
     assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether leader move node-3");
     survey.facts[2].core_delay_ms = 90.0;
     assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether status --watch");
+}
+
+#[test]
+fn a_failed_probe_is_a_finding_without_any_known_cause() {
+    let mut survey = healthy(3);
+    assert_eq!(diagnose(&survey, &[]).verdict, Verdict::Healthy);
+    let commit = Some(Attempt { ms: 2000.0, error: Some("no answer".to_owned()) });
+    survey.facts[0].probe = Some(Probe { commit, read: None });
+    assert_eq!(found(&survey), [(Cause::WritesFail, String::new())]);
+    assert_eq!(diagnose(&survey, &[]).verdict, Verdict::Unavailable);
+
+    // The cause comes first, although it would be only a warning by itself.
+    survey.facts[1].fsync = takes(60.0);
+    assert_eq!(found(&survey)[0], (Cause::SlowDisk, "node-2".to_owned()));
+}
+
+#[test]
+fn the_leader_is_not_moved_to_a_place_that_is_slower() {
+    let mut survey = healthy(3);
+    (survey.facts[0].fsync, survey.facts[0].writes) = (takes(100.0), takes(105.0));
+    for (from, to) in [(0, 2), (1, 2), (2, 0), (2, 1)] {
+        survey.facts[from].members[to].round_trip_ms = Some(150.0);
+    }
+    assert_eq!(found(&survey), [(Cause::SlowDisk, "node-1".to_owned())]);
+    assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether status --watch");
+}
+
+#[test]
+fn late_pings_are_lost_packets_unless_the_cpu_explains_them() {
+    let mut survey = healthy(3);
+    for other in [0, 1] {
+        (survey.facts[other].members[2].late_pings, survey.facts[2].members[other].late_pings) = (6, 6);
+    }
+    assert_eq!(found(&survey), []);
+    survey.facts[2].retransmitted_share = Some(0.1);
+    assert_eq!(found(&survey), [(Cause::PacketLoss, "node-3".to_owned())]);
+    survey.facts[2].late_timers = 5;
+    assert_eq!(found(&survey), []);
+}
+
+#[test]
+fn one_power_failure_is_no_crash_loop() {
+    let mut survey = healthy(3);
+    survey.facts.iter_mut().for_each(|facts| facts.crashes = vec![5]);
+    assert_eq!(found(&survey), []);
+    survey.facts[1].crashes = vec![20, 15, 10, 5];
+    assert_eq!(found(&survey), [(Cause::Restarts, "node-2".to_owned())]);
 }

@@ -124,7 +124,10 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
 /// Moves the files of a node into the subdirectory `place`. The identity goes last, so that the next start finishes
 /// what a crash has interrupted.
 pub fn move_into(disk: &dyn Disk, place: &str) -> io::Result<()> {
-    let is_state = |name: &String| name.starts_with("state.") || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&&name[..]);
+    let is_state = |name: &String| {
+        name.starts_with("state.")
+            || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&&name[..])
+    };
     let in_log = disk.list(LOG)?.into_iter().map(|name| format!("{LOG}/{name}"));
     let files: Vec<String> = disk.list("")?.into_iter().filter(is_state).chain(in_log).collect();
 

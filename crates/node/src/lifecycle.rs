@@ -38,10 +38,10 @@ use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::jumping_clock::JumpingClock;
 use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
 use bellwether_raft::events::EventKind;
 use bellwether_raft::network::faults::Faults;
-use bellwether_raft::Consensus;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 

@@ -20,11 +20,24 @@ pub async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
     timeout: Duration,
     attempt: impl Fn(Duration) -> F,
 ) -> Result<T> {
+    retry_while(|| true, timeout, attempt).await
+}
+
+/// Like [`retry_until_leader`], but only as long as a leader `is_expected`.
+pub async fn retry_while<T, F: Future<Output = Result<T>>>(
+    is_expected: impl Fn() -> bool,
+    timeout: Duration,
+    attempt: impl Fn(Duration) -> F,
+) -> Result<T> {
     let deadline = Instant::now() + timeout;
     let mut left = timeout;
     loop {
         match attempt(left).await {
-            Err(error) if is_for_want_of_a_leader(&error) && Instant::now() + LEADER_POLL < deadline => {
+            Err(error)
+                if is_for_want_of_a_leader(&error)
+                    && is_expected()
+                    && Instant::now() + LEADER_POLL < deadline =>
+            {
                 tokio::time::sleep(LEADER_POLL).await;
                 left = deadline - Instant::now();
             }

@@ -132,8 +132,8 @@ struct Inner {
     clock: Arc<dyn Clock>,
     /// The highest commit index in any leader's heartbeat.
     announced_commit: AtomicU64,
-    /// The last term whose leader has chosen its successor, or 0.
-    handed_over: AtomicU64,
+    /// The last term whose leader has chosen its successor, and when this node heard of it.
+    handed_over: Mutex<Option<(Term, Instant)>>,
 }
 
 /// The founding membership, in the form in which the log and the state machine store it.
@@ -216,7 +216,7 @@ impl Consensus {
             missing: watch::Sender::new(None),
             clock: world.clock.clone(),
             announced_commit: AtomicU64::new(0),
-            handed_over: AtomicU64::new(0),
+            handed_over: Mutex::default(),
         };
         Ok((Self { inner: Arc::new(inner) }, news.refusals))
     }

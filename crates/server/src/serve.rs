@@ -95,7 +95,12 @@ pub async fn run_in(config: Config, world: World, stop: impl Future<Output = ()>
     run_notifying(config, world, stop, Notifier::default()).await
 }
 
-async fn run_notifying(mut config: Config, world: World, stop: impl Future<Output = ()>, notifier: Notifier) -> anyhow::Result<()> {
+async fn run_notifying(
+    mut config: Config,
+    world: World,
+    stop: impl Future<Output = ()>,
+    notifier: Notifier,
+) -> anyhow::Result<()> {
     let mut stop = pin!(stop);
     // Always the same thread: it gives up the ports before it binds them again.
     let accepting = world.threads.next_serving();

@@ -249,7 +249,9 @@ impl File for RealFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
         let reserved = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len);
         // macOS has an ENOTSUP of its own, for which Rust has no kind. The caller then writes zeros.
-        let classify = |errno| if is_unsupported(errno) { ErrorKind::Unsupported.into() } else { io::Error::from(errno) };
+        let classify = |errno| {
+            if is_unsupported(errno) { ErrorKind::Unsupported.into() } else { io::Error::from(errno) }
+        };
         reserved.map_err(classify).map_err(self.cannot("reserve space for"))?;
         self.sync()
     }

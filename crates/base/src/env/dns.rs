@@ -64,7 +64,9 @@ impl ResolvingNet {
         };
         match known.is_empty() {
             true => lookup.await,
-            false => Ok(tokio::time::timeout(PATIENCE, lookup).await.ok().and_then(Result::ok).unwrap_or(known)),
+            false => {
+                Ok(tokio::time::timeout(PATIENCE, lookup).await.ok().and_then(Result::ok).unwrap_or(known))
+            }
         }
     }
 
@@ -115,7 +117,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lookup_that_fails_at_once_keeps_the_last_address() {
-        let net = ResolvingNet { look_up: |_| Box::pin(async { Err(io::Error::other("SERVFAIL")) }), names: Arc::default() };
+        let net = ResolvingNet {
+            look_up: |_| Box::pin(async { Err(io::Error::other("SERVFAIL")) }),
+            names: Arc::default(),
+        };
         assert!(net.resolve("node-2:4000").await.is_err());
         let known = vec![([10, 0, 0, 7], 4000).into()];
         net.names.lock().insert("node-2:4000".to_owned(), Name { known: known.clone(), ..Name::default() });

@@ -124,7 +124,8 @@ impl Listener for RealListener {
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
             // A socket for both families shows a client of IPv4 as `::ffff:10.0.0.1`.
-            let addr = if let IpAddr::V4(ip) = addr.ip().to_canonical() { (ip, addr.port()).into() } else { addr };
+            let addr =
+                if let IpAddr::V4(ip) = addr.ip().to_canonical() { (ip, addr.port()).into() } else { addr };
             Ok((Box::new(stream) as BoxStream, addr))
         })
     }
@@ -170,7 +171,10 @@ fn bound_socket(address: SocketAddr) -> io::Result<TcpSocket> {
 }
 
 fn lacks_ipv6(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::ADDRNOTAVAIL))
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::AFNOSUPPORT | Errno::PROTONOSUPPORT | Errno::ADDRNOTAVAIL)
+    )
 }
 
 /// The head start of one address over the next, as RFC 8305 recommends.
@@ -182,7 +186,9 @@ pub(super) async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(BoxS
     let (mut waiting, mut attempts) = (alternate_families(addresses).into_iter(), FuturesUnordered::new());
     let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
     loop {
-        attempts.extend(waiting.next().map(|address| async move { (TcpStream::connect(address).await, address) }));
+        attempts.extend(
+            waiting.next().map(|address| async move { (TcpStream::connect(address).await, address) }),
+        );
         let ended = tokio::select! { biased;
             ended = attempts.next() => ended,
             () = tokio::time::sleep(ATTEMPT_DELAY), if waiting.len() > 0 => continue,
@@ -252,7 +258,8 @@ mod tests {
 
     #[test]
     fn the_second_attempt_uses_the_other_family() {
-        let addresses = ["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1"].map(|text| text.parse().expect("an address"));
+        let addresses =
+            ["[::1]:1", "[::2]:1", "[::3]:1", "10.0.0.1:1"].map(|text| text.parse().expect("an address"));
         assert_eq!(alternate_families(&addresses), [0, 3, 1, 2].map(|place| addresses[place]));
         assert_eq!(alternate_families(&[]), []);
     }
@@ -262,7 +269,10 @@ mod tests {
         let mut listener = RealNet.bind("::", 0).await.expect("a port");
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.local_addr().expect("bound").port()));
         let (accepted, connected) = tokio::join!(listener.accept(), TcpStream::connect(address));
-        assert_eq!(accepted.expect("a client").1, connected.and_then(|it| it.local_addr()).expect("connected"));
+        assert_eq!(
+            accepted.expect("a client").1,
+            connected.and_then(|it| it.local_addr()).expect("connected")
+        );
     }
 
     #[tokio::test]

@@ -12,13 +12,15 @@ const LATE_PINGS: [f64; 2] = [4.0, 9.0];
 /// A sound network retransmits less than one segment in a thousand.
 const RETRANSMITTED_SHARE: f64 = 0.005;
 
+/// The late pings that a busy CPU does not explain. A ping waits for the CPU in each direction.
 fn late_pings(cluster: &Cluster<'_>, [a, b]: Link<'_>) -> u64 {
     let late =
         |from, to| cluster.link(from, to).filter(|seen| !seen.silent).map_or(0, |seen| seen.late_pings);
-    late(a, b).saturating_add(late(b, a))
+    let by_cpu = |end| cluster.facts_of(end).map_or(0, |facts| facts.late_timers.saturating_mul(2));
+    late(a, b).saturating_add(late(b, a)).saturating_sub(by_cpu(a)).saturating_sub(by_cpu(b))
 }
 
-/// A busy CPU also delays pings, so a link counts only if TCP retransmits at one of its ends.
+/// A queue or a proxy also delays pings, so a link counts only if TCP retransmits at one of its ends.
 fn is_lossy(cluster: &Cluster<'_>, link: Link<'_>) -> bool {
     let shares = link.into_iter().filter_map(|end| cluster.facts_of(end)?.retransmitted_share);
     shares.fold(0.0, f64::max) >= RETRANSMITTED_SHARE

@@ -173,7 +173,8 @@ pub(super) fn with_both_families(urls: &str) -> String {
 }
 
 fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
-    let (urls, form) = (with_both_families(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
+    let (urls, form) =
+        (with_both_families(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
     match first(&urls).parse::<ListenUrl>().map(|url| url.address) {
         Ok(ListenAddress::Tcp(address)) => {
             settings.set("listen", address.ip().to_string(), &form);

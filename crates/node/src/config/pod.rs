@@ -15,7 +15,8 @@ pub struct Pod {
 impl Pod {
     pub(super) fn of(name: &str, advertise_url: Option<&str>) -> Result<Self, String> {
         let numbered = name.rsplit_once('-').and_then(|(set, number)| Some((set, number.parse().ok()?)));
-        let (set, ordinal) = numbered.ok_or_else(|| format!("set NODE_ID to the pod's name, such as kv-0, not {name}"))?;
+        let (set, ordinal) =
+            numbered.ok_or_else(|| format!("set NODE_ID to the pod's name, such as kv-0, not {name}"))?;
 
         let parts = advertise_url.and_then(|url| url.split_once(&format!("://{name}.")));
         let (scheme, domain) = parts.ok_or_else(|| {
@@ -27,13 +28,17 @@ impl Pod {
     /// The URLs of the other pods in a set of this size.
     pub fn peers(&self, size: u32) -> Vec<String> {
         let Self { set, scheme, domain, .. } = self;
-        (0..size).filter(|other| *other != self.ordinal).map(|other| format!("{scheme}://{set}-{other}.{domain}")).collect()
+        (0..size)
+            .filter(|other| *other != self.ordinal)
+            .map(|other| format!("{scheme}://{set}-{other}.{domain}"))
+            .collect()
     }
 
     /// Whether the member is a pod of this set for which a set of this size has no place. A size of 0 only stops the
     /// cluster, which keeps its members for the next start.
     pub fn is_surplus(&self, member: &str, size: u32) -> bool {
-        let ordinal = member.strip_prefix(&self.set).and_then(|rest| rest.strip_prefix('-')?.parse::<u32>().ok());
+        let ordinal =
+            member.strip_prefix(&self.set).and_then(|rest| rest.strip_prefix('-')?.parse::<u32>().ok());
         size > 0 && ordinal.is_some_and(|ordinal| ordinal >= size)
     }
 }
@@ -51,6 +56,8 @@ mod tests {
         assert!(!pod.is_surplus("my-kv-2", 0));
 
         assert!(Pod::of("kv", Some("http://kv.members:4000")).is_err_and(|why| why.contains("NODE_ID")));
-        assert!(Pod::of("kv-0", Some("http://10.0.0.1:4000")).is_err_and(|why| why.contains("ADVERTISE_URL")));
+        assert!(
+            Pod::of("kv-0", Some("http://10.0.0.1:4000")).is_err_and(|why| why.contains("ADVERTISE_URL"))
+        );
     }
 }

@@ -143,7 +143,7 @@ pub struct Settings {
     pub slow_request_ms: u64,
 
     /// Append a JSON line to this file for each change, login and denied request that this node receives.
-    /// Without this setting, there is no audit log
+    /// `-` is standard output. Without this setting, there is no audit log
     #[arg(long, env = "BELLWETHER_AUDIT_LOG_FILE", value_name = "FILE")]
     pub audit_log_file: Option<PathBuf>,
 

@@ -140,7 +140,8 @@ impl Settings {
         let is_other = |url: &String| advertise_url.as_ref().is_none_or(|own| own.as_ref() != Some(url));
         let peers = peers.map(|peers| peers.into_iter().filter(is_other).collect::<Vec<_>>());
         let pod = name.as_ref().zip(advertise_url.as_ref()).filter(|_| self.follow_stateful_set);
-        let pod = pod.and_then(|(name, url)| check.value("FOLLOW_STATEFUL_SET", self.pod(name, url.as_deref())));
+        let pod =
+            pod.and_then(|(name, url)| check.value("FOLLOW_STATEFUL_SET", self.pod(name, url.as_deref())));
         let cors_origins = check.value("CORS_ORIGINS", origins(&self.cors_origins));
         let auth_token = check.value("AUTH_TOKEN", self.auth_token.parse()).unwrap_or_default();
         check.value("LOG_LEVEL", log_filter(&self.log.log_level));

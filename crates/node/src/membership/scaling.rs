@@ -24,7 +24,8 @@ impl Node {
     /// If the directory is that of a removed member, moves its files into a subdirectory, so that a new member can
     /// start there. Returns whether it did.
     pub fn set_aside_if_removed(disk: &dyn Disk) -> io::Result<bool> {
-        let Ok(Some(Identity { membership: Membership::Removed { member, .. }, .. })) = Identity::read(disk) else {
+        let Ok(Some(Identity { membership: Membership::Removed { member, .. }, .. })) = Identity::read(disk)
+        else {
             return Ok(false);
         };
         let place = format!("removed-{member}");
@@ -58,7 +59,8 @@ impl Node {
     pub async fn leave(&self) -> Result<()> {
         let Some((cluster, member)) = self.shared.local.identity.lock().begun() else { return Ok(()) };
         self.remove_member(member).await?;
-        let recorded = self.shared.local.change_identity(|it| it.membership = Membership::Removed { cluster, member });
+        let recorded =
+            self.shared.local.change_identity(|it| it.membership = Membership::Removed { cluster, member });
         recorded.map_err(|error| Error::Failed { why: error.to_string() })
     }
 }

@@ -121,6 +121,7 @@ impl Session {
             },
             has_stopped_applying: node.health.has_stopped_applying(),
             loses_large_packets: consensus.is_some_and(|it| it.has_condition(Condition::LosesLargePackets)),
+            late_timers: recent.late_timers(),
             pauses: vitals.pauses.summary(),
             cpu_limit_cores,
             cpu_throttled_share: throttled_share.unwrap_or(0.0),

@@ -6,7 +6,7 @@
 //! after five seconds, but a single stall has no effect.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,6 +26,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The time between two timers whose delay is measured. Each wakes an idle thread.
 const TIMER_PAUSE: Duration = Duration::from_millis(200);
 
+/// A delay that can make a ping look lost.
+const LATE: Duration = Duration::from_millis(15);
+
 /// The counters at one moment.
 #[derive(Clone)]
 pub struct Sample {
@@ -40,6 +43,7 @@ pub struct Sample {
     pub fsync: Total,
     pub core_delay: Total,
     pub serving_delay: Total,
+    pub late_timers: u64,
     pub replication: BTreeMap<MemberId, Total>,
     pub cpu_limit: Option<CpuLimit>,
     pub segments: Option<Segments>,
@@ -57,6 +61,7 @@ pub struct Recent {
 #[derive(Default)]
 pub struct ThreadDelay {
     delays: Timings,
+    late: AtomicU64,
     due: Mutex<Option<Instant>>,
 }
 
@@ -67,6 +72,7 @@ impl ThreadDelay {
         *self.due.lock() = Some(due);
         sleep_until(due).await;
         self.delays.note(due.elapsed());
+        self.late.fetch_add((due.elapsed() >= LATE).into(), Ordering::Relaxed);
         due.elapsed()
     }
 
@@ -93,6 +99,7 @@ impl Recent {
             fsync: Buckets::of([&metrics.log_fsync_seconds]).total(),
             core_delay: self.core.delays.total(),
             serving_delay: self.serving.delays.total(),
+            late_timers: self.core.late.load(Ordering::Relaxed),
             replication: peers.map(|peer| (peer.id(), peer.metrics().replication.total())).collect(),
             cpu_limit: None,
             segments: None,
@@ -137,6 +144,10 @@ impl Recent {
     /// Whether the samples reach back so far.
     pub(super) fn covers(&self, span: Duration) -> bool {
         self.change(|first, last| Some(last.at - first.at)).is_some_and(|covered| covered >= span)
+    }
+
+    pub fn late_timers(&self) -> u64 {
+        self.change(|first, last| Some(last.late_timers - first.late_timers)).unwrap_or(0)
     }
 
     pub fn timeouts(&self) -> u64 {

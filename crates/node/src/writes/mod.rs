@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::event_log::writes::WriteLog;
 use crate::health::{Health, not_leader};
 use crate::planted;
-use crate::retry::retry_until_leader;
+use crate::retry::retry_while;
 use bellwether_base::env::threads::Answers;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::{Metrics, Pending};
@@ -82,10 +82,16 @@ impl Writes {
             return Err(Error::DiskFull);
         }
 
-        let WritesDone { at, mut replies, leader, acked, sent } = match options.awaits_leader {
-            false => self.replicate(request).await?,
-            true => retry_until_leader(options.timeout, |left| self.replicate(request.within(left))).await?,
-        };
+        // A planned change of the leader must not fail a write that any node may take.
+        let expects_leader = || options.awaits_leader || self.consensus.is_handing_over();
+        let WritesDone { at, mut replies, leader, acked, sent } =
+            match options.awaits_leader || options.forward {
+                false => self.replicate(request).await?,
+                true => {
+                    retry_while(expects_leader, options.timeout, |left| self.replicate(request.within(left)))
+                        .await?
+                }
+            };
         debug_assert!(replies.len() <= 1, "one command got {} replies", replies.len());
         let (reply, replayed) = match replies.pop() {
             Some(Reply::Replayed(first)) => (Some(*first), true),

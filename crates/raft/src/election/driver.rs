@@ -200,7 +200,7 @@ impl Consensus {
     pub async fn transfer(&self, to: MemberId, by_operator: bool) {
         self.note_appointment(self.term(), to, by_operator);
         if to != self.me() {
-            self.inner.handed_over.store(self.term(), std::sync::atomic::Ordering::Relaxed);
+            self.note_handover(self.term());
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
         }

@@ -172,7 +172,7 @@ impl RaftServer {
         }
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = message.last.map(log_id_from_pb);
-        self.consensus.inner.handed_over.store(from.leader_id.term, Ordering::Relaxed);
+        self.consensus.note_handover(from.leader_id.term);
         if message.to == self.consensus.inner.options.me.0 {
             self.consensus.note_appointment(from.leader_id.term, self.consensus.me(), message.by_operator);
             // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.

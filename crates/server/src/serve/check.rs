@@ -47,7 +47,9 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
     let segments = segments.filter(|path| path.extension().is_some_and(|end| end == "seg"));
     for path in ["LOCK", "identity", "state.redb"].map(|name| dir.join(name)).into_iter().chain(segments) {
         match OpenOptions::new().write(true).open(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => bail!("cannot write to {}: {error}", path.display()),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                bail!("cannot write to {}: {error}", path.display())
+            }
             _ => {}
         }
     }
@@ -61,7 +63,9 @@ fn check_file(file: &Path, data_dir: &Path) -> io::Result<()> {
         // To open a pipe would wait for its reader, and to close it would end that reader's input.
         Ok(found) if !found.is_file() && !found.is_dir() => Ok(()),
         Ok(_) => OpenOptions::new().append(true).open(file).map(drop),
-        Err(_) if !dir.exists() && std::path::absolute(data_dir)?.starts_with(std::path::absolute(dir)?) => Ok(()),
+        Err(_) if !dir.exists() && std::path::absolute(data_dir)?.starts_with(std::path::absolute(dir)?) => {
+            Ok(())
+        }
         Err(_) => tempfile::tempfile_in(dir).map(drop),
     }
 }
@@ -73,7 +77,9 @@ async fn check_addresses(config: &Config) -> anyhow::Result<Vec<String>> {
         match &url.address {
             ListenAddress::Tcp(address) if !addresses.contains(address) => addresses.push(*address),
             ListenAddress::Tcp(_) => {}
-            ListenAddress::Unix(path) => check_file(path, &config.data_dir).with_context(|| format!("cannot listen on {url}"))?,
+            ListenAddress::Unix(path) => {
+                check_file(path, &config.data_dir).with_context(|| format!("cannot listen on {url}"))?
+            }
         }
     }
 
@@ -85,7 +91,9 @@ async fn check_addresses(config: &Config) -> anyhow::Result<Vec<String>> {
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 notes.push(format!("port {} is in use, and must be free at the start", address.port()));
             }
-            Err(error) => bail!("cannot listen on {address}: {error}; check LISTEN, PORT and the LISTEN_*_URLS"),
+            Err(error) => {
+                bail!("cannot listen on {address}: {error}; check LISTEN, PORT and the LISTEN_*_URLS")
+            }
         }
     }
     Ok(notes)

@@ -39,9 +39,14 @@ const MAX_SIZE: u32 = 64;
 
 /// Asks the API once. The kubelet replaces the token every hour, so the files are read each time.
 async fn ask_size(pod: &Pod) -> anyhow::Result<u32> {
-    let variable = |name: &str| std::env::var(name).with_context(|| format!("{name} is not set, so this is no pod"));
+    let variable =
+        |name: &str| std::env::var(name).with_context(|| format!("{name} is not set, so this is no pod"));
     let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
-    let url = if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
+    let url = if host.contains(':') {
+        format!("https://[{host}]:{port}")
+    } else {
+        format!("https://{host}:{port}")
+    };
     let read = |file: &str| {
         let text = std::fs::read_to_string(Path::new(ACCOUNT).join(file));
         text.map(|text| text.trim().to_owned()).with_context(|| format!("cannot read {ACCOUNT}/{file}"))
@@ -65,7 +70,9 @@ async fn size(pod: &Pod, patience: Duration) -> anyhow::Result<u32> {
     loop {
         match ask_size(pod).await {
             Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-            size => return size.with_context(|| format!("cannot get the size of the StatefulSet {}", pod.set)),
+            size => {
+                return size.with_context(|| format!("cannot get the size of the StatefulSet {}", pod.set));
+            }
         }
     }
 }
@@ -76,7 +83,9 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
     let was_removed = Node::set_aside_if_removed(disk)?;
     let size = match Node::has_member(disk) {
         true => size(pod, Duration::ZERO).await.unwrap_or(0),
-        false => size(pod, START_PATIENCE).await.context("a pod without data needs the Kubernetes API (FOLLOW_STATEFUL_SET)")?,
+        false => size(pod, START_PATIENCE)
+            .await
+            .context("a pod without data needs the Kubernetes API (FOLLOW_STATEFUL_SET)")?,
     };
     config.peers = pod.peers(size.min(MAX_SIZE));
     // The other founders would not ask a pod that is about to be deleted.
@@ -97,7 +106,9 @@ pub async fn remove_silent_surplus(node: Node) {
         for (id, name) in silent.into_iter().filter(|(_, name)| pod.is_surplus(name.as_str(), size)) {
             match node.remove_member(id).await {
                 Ok(()) => tracing::info!("Removed {name}, because the StatefulSet has {size} pods now"),
-                Err(error) => tracing::warn!(%error, "cannot remove {name}, although the StatefulSet has {size} pods now"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot remove {name}, although the StatefulSet has {size} pods now")
+                }
             }
         }
     }

@@ -21,7 +21,9 @@ pub struct Notifier(Option<Arc<UnixDatagram>>);
 
 impl Notifier {
     pub fn of_process() -> Self {
-        let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return Self(None) };
+        let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
+            return Self(None);
+        };
         let connect = || {
             let socket = UnixDatagram::unbound()?;
             socket.connect_addr(&platform::socket_address(&name)?)?;

@@ -72,7 +72,12 @@ impl Collector for Figures {
         let lost = ConstCounter::new(self.0.lost_audit_records());
         metric(encoder, "bellwether_audit_records_lost", "Audit records that could not be written", lost)?;
         let dropped = ConstCounter::new(bellwether_base::env::log_queue::dropped_lines());
-        metric(encoder, "bellwether_log_lines_dropped", "Log lines that standard error did not take", dropped)?;
+        metric(
+            encoder,
+            "bellwether_log_lines_dropped",
+            "Log lines that standard error did not take",
+            dropped,
+        )?;
         let Some(free) = self.0.free_disk_bytes() else { return Ok(()) };
         gauge(encoder, "bellwether_disk_free_bytes", "Free bytes on the disk", free)
     }

@@ -1,0 +1,101 @@
+//! A node beside the things that real hosts do: supervisors, unread logs and sockets as standard output.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::process::{Child, Command};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, told};
+
+/// Ends the process also if its test fails.
+struct Node(Child);
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn serve(cluster: &Cluster) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
+    command.arg("serve").env_clear().envs(cluster.env_of(0));
+    command
+}
+
+async fn put(cluster: &Cluster) {
+    eventually(PATIENCE, || async {
+        match Request::put("/key/a", "1").send(cluster.port(0)).await {
+            Ok(reply) if reply.status == 200 => Ok(()),
+            _ => Err("no write was acknowledged".to_owned()),
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_serves_and_stops_although_nobody_reads_its_log() {
+    let (_unread, full) = UnixStream::pair().expect("sockets");
+    full.set_nonblocking(true).expect("set");
+    while (&full).write(&[b'.'; 64]).is_ok() {}
+    full.set_nonblocking(false).expect("set");
+
+    let cluster = Cluster::new(1, &[]);
+    let node = Node(serve(&cluster).stderr(OwnedFd::from(full)).spawn().expect("it starts"));
+    put(&cluster).await;
+    kill_process(Pid::from_child(&node.0), Signal::TERM).expect("it runs");
+    let node = std::sync::Mutex::new(node);
+    let ended = eventually(PATIENCE, || async {
+        node.lock().expect("not poisoned").0.try_wait().expect("a child").ok_or("it still runs".to_owned())
+    });
+    assert!(ended.await.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("notify");
+    let (supervisor, (journal, stdout)) =
+        (UnixDatagram::bind(&path).expect("bound"), UnixStream::pair().expect("sockets"));
+    supervisor
+        .set_read_timeout(Some(PATIENCE))
+        .and_then(|()| journal.set_read_timeout(Some(PATIENCE)))
+        .expect("set");
+
+    let cluster = Cluster::new(1, &[]);
+    let mut command = serve(&cluster);
+    command.arg("--audit-log-file=-").env("NOTIFY_SOCKET", &path).stdout(OwnedFd::from(stdout));
+    let _node = Node(command.stderr(std::process::Stdio::null()).spawn().expect("it starts"));
+    let mut message = [0; 1024];
+    while !message.starts_with(b"READY=1") {
+        supervisor.recv(&mut message).expect("a notification");
+    }
+
+    // No retry is needed, because the news was earned.
+    Request::put("/key/a", "1").send(cluster.port(0)).await.expect("an answer").expect(200);
+    assert!(
+        BufReader::new(journal).lines().any(|line| line.expect("a record").contains(r#""operation":"put""#))
+    );
+    assert!(bellwether(&["healthcheck", "--url", &cluster.url(0)]).status.success());
+}
+
+#[test]
+fn a_check_fails_where_the_start_would() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [data, audit, file] =
+        ["data", "missing/audit.log", "file"].map(|name| dir.path().join(name).display().to_string());
+    std::fs::write(&file, "").expect("written");
+    let check = |flags: &[&str]| bellwether(&[&["serve", "--check", "--port=0"], flags].concat());
+
+    assert!(check(&["--data-dir", &data, "--audit-log-file", &format!("{data}/audit.log")]).status.success());
+    for (flags, says) in [
+        (&["--data-dir", &data, "--audit-log-file", &audit][..], "AUDIT_LOG_FILE"),
+        (&["--data-dir", &format!("{file}/data")], "DATA_DIR"),
+        (&["--data-dir", &data, "--listen", "192.0.2.1"], "cannot listen"),
+    ] {
+        let output = check(flags);
+        assert!(!output.status.success() && told(&output).contains(says), "{output:?}");
+    }
+    assert_eq!(dir.path().read_dir().expect("listed").count(), 1, "a check changes nothing");
+}
