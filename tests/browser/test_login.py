@@ -1,6 +1,5 @@
 """The page while authentication is on."""
 
-import re
 
 import pytest
 from playwright.sync_api import expect
@@ -54,7 +53,8 @@ def test_a_reader_of_one_prefix_begins_there_and_sees_no_button_for_other_keys(p
     page.goto(f"{secured.url}/#keys")
     log_in(page, "carol", "rabbit")
     expect(page.get_by_label("Prefix")).to_have_value("config/")
-    expect(page.locator(".browser button:visible")).to_have_text(["config/", re.compile("^color"), "Export"])
+    expect(page.locator(".browser button:visible")).to_have_text(["config/", "Export"])
+    expect(page.locator(".key-name")).to_have_text(["color"])
     page.get_by_label("Prefix").fill("")
     expect(page.get_by_text("Enter a prefix that your role may read")).to_be_visible()
     expect(page.locator(".browser button:visible")).to_have_count(0)

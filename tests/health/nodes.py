@@ -1,0 +1,117 @@
+"""Three nodes on hosts of their own, with the means to disturb each of them from outside."""
+
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+
+from hosts import Hosts, run
+
+PROGRAM = os.environ["BELLWETHER"]
+PORT = 4000
+
+
+def wait_for(condition, seconds=30):
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "a condition of the scenario did not come true"
+        time.sleep(0.05)
+    return result
+
+
+class Nodes(contextlib.ExitStack):
+    def __init__(self, round_trips_ms, library):
+        super().__init__()
+        self.root = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.hosts, self.library, self.processes = Hosts(round_trips_ms), library, {}
+        self.callback(self.hosts.close)
+        self.over, self.threads = threading.Event(), []
+        for i in range(3):
+            for place in ("disk", "audit"):
+                self.path(i, place).mkdir(parents=True)
+                run("mount", "-t", "tmpfs", "-o", "size=2g,nr_inodes=500", "small", self.path(i, place))
+                self.callback(run, "umount", "--lazy", self.path(i, place))
+            self.path(i, "secret").write_text("the secret of this cluster")
+            self.start(i)
+        self.callback(self.end)
+        wait_for(lambda: all(self.is_ready(i) for i in range(3)))
+
+    def end(self):
+        self.over.set()
+        for thread in self.threads:
+            thread.join()
+        for i in range(3):
+            self.stop(i)
+
+    def path(self, i, name):
+        return self.root / str(i) / name
+
+    def start(self, i):
+        urls = [f"http://{self.hosts.far(other)}:{PORT}" for other in range(3)]
+        flags = {
+            "node-id": f"node-{i + 1}",
+            "advertise-url": urls[i],
+            "peers": ",".join(urls),
+            "data-dir": self.path(i, "disk/data"),
+            "cluster-secret-file": self.path(i, "secret"),
+            "audit-log-file": self.path(i, "audit/log"),
+            "log-segment-bytes": 4 << 20,
+        }
+        faults = ["env", f"LD_PRELOAD={self.library}", f"FAULTS={self.path(i, '')}"]
+        serve = [PROGRAM, "serve", *(f"--{name}={value}" for name, value in flags.items())]
+        with self.path(i, "log").open("a") as log:
+            self.processes[i] = subprocess.Popen([*self.hosts.inside(i), *faults, *serve], stderr=log)
+
+    def stop(self, i, how=signal.SIGKILL):
+        self.processes[i].send_signal(how)
+        self.processes[i].wait()
+
+    def wipe(self, i):
+        shutil.rmtree(self.path(i, "disk/data"))
+
+    def ask(self, i, method, path, body=None):
+        """The status and the body, or 0 without an answer."""
+        with contextlib.closing(http.client.HTTPConnection(self.hosts.near(i), PORT, timeout=6)) as connection:
+            try:
+                connection.request(method, path, body)
+                response = connection.getresponse()
+                return response.status, response.read()
+            except (OSError, http.client.HTTPException):
+                return 0, b""
+
+    def is_ready(self, i):
+        return self.ask(i, "GET", "/readyz")[0] == 200
+
+    def roles(self):
+        """The leader, and then the followers."""
+        leader = wait_for(lambda: [i for i in range(3) if b'"role":"leader"' in self.ask(i, "GET", "/status")[1]])[0]
+        return [leader, *(i for i in range(3) if i != leader)]
+
+    def repeat(self, action, pause):
+        def loop():
+            while not self.over.is_set():
+                action()
+                self.over.wait(pause)
+
+        self.threads.append(threading.Thread(target=loop))
+        self.threads[-1].start()
+
+    def write(self, i, pause=0.05):
+        self.repeat(lambda: self.ask(i, "PUT", "/key/load?forward=true", json.dumps("x" * 2000)), pause)
+
+    def drop(self, i, rule):
+        """Drops the matching packets from the other hosts."""
+        chain = f'chain in {{ type filter hook input priority 0; iifname "wan" {rule} drop; }}'
+        subprocess.run([*self.hosts.inside(i), "nft", "-f", "-"], input=f"table ip faults {{\n{chain}\n}}\n", text=True, check=True)
+
+    def doctor(self, i):
+        """The report through this one node. The advertised addresses cannot be reached from here."""
+        command = [PROGRAM, "doctor", "--output=json", f"--endpoint=http://{self.hosts.near(i)}:{PORT}"]
+        return json.loads(subprocess.run(command, capture_output=True, check=False).stdout or '{"findings": null}')

@@ -1,0 +1,240 @@
+"""Each fault returns the node to ask, and the cause and the nodes that the first finding must have."""
+
+import argparse
+import contextlib
+import itertools
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+
+from hosts import run
+from nodes import Nodes, wait_for
+
+PROMISED_SECONDS = 15
+ANY = None
+SCENARIOS = {}
+
+
+def scenario(round_trips_ms=0):
+    def add(function):
+        SCENARIOS[function.__name__] = function, round_trips_ms
+        return function
+
+    return add
+
+
+class CannotRunError(Exception):
+    pass
+
+
+@scenario()
+def alarm(nodes, leader, *_):
+    nodes.ask(leader, "POST", "/v3/maintenance/alarm", '{"action": "ACTIVATE", "alarm": "NOSPACE"}')
+    return leader, "alarm", []
+
+
+@scenario()
+def large_packets(nodes, leader, *_):
+    nodes.write(leader)
+    for i in range(3):
+        nodes.drop(i, "meta length > 1000")
+    return leader, "large-packets", ANY
+
+
+@scenario()
+def no_entries(nodes, leader, follower, _):
+    nodes.write(leader)
+    nodes.drop(follower, "meta length > 1000")
+    wait_for(lambda: not nodes.is_ready(follower), PROMISED_SECONDS)
+    return leader, "large-packets", ANY
+
+
+@scenario()
+def packet_loss(nodes, leader, follower, _):
+    nodes.write(leader)
+    for i in range(3):
+        on_link = "" if i == follower else f"ip saddr {nodes.hosts.far(follower)}"
+        nodes.drop(i, f"{on_link} numgen random mod 100 < 15")
+    return leader, "packet-loss", [follower]
+
+
+@scenario()
+def crash_loop(nodes, leader, follower, _):
+    nodes.repeat(lambda: (nodes.stop(follower), nodes.start(follower)), 4)
+    return leader, "restarts", [follower]
+
+
+@scenario()
+def leaders_crash(nodes, leader, *_):
+    for _ in range(6):
+        victim = nodes.roles()[0]
+        nodes.stop(victim)
+        nodes.start(victim)
+        wait_for(lambda victim=victim: nodes.is_ready(victim))
+        time.sleep(1)
+    return leader, "restarts", ANY
+
+
+def preloaded(fault, cause):
+    def inject(nodes, leader, follower, _):
+        nodes.write(leader)
+        nodes.path(follower, fault).touch()
+        return leader, cause, [follower]
+
+    SCENARIOS[fault] = inject, 0
+
+
+preloaded("stall", "slow-disk")
+preloaded("table", "hung-disk")
+preloaded("clock", "clock")
+
+
+@scenario()
+def cpu_quota(nodes, leader, follower, _):
+    root = pathlib.Path("/sys/fs/cgroup")
+    is_unified = (root / "cgroup.controllers").exists()
+    parent = root if is_unified else root / "cpu"
+    try:
+        group = pathlib.Path(tempfile.mkdtemp(dir=parent, prefix="bellwether-"))
+        nodes.callback(lambda: (nodes.end(), group.rmdir()))
+        (group / ("cpu.max" if is_unified else "cpu.cfs_quota_us")).write_text("2000")
+        (group / "cgroup.procs").write_text(str(nodes.processes[follower].pid))
+    except OSError as error:
+        raise CannotRunError(f"no control group can be made: {error}") from error
+    nodes.write(leader, pause=0.01)
+    return leader, "cpu-starved", [follower]
+
+
+@scenario()
+def inodes(nodes, leader, follower, _):
+    with contextlib.suppress(OSError):
+        for number in itertools.count():
+            nodes.path(follower, f"disk/{number}").touch()
+    return leader, "disk-space", [follower]
+
+
+@scenario()
+def audit_disk(nodes, leader, *_):
+    run("mount", "-o", "remount,size=8k", nodes.path(leader, "audit"))
+    nodes.write(leader, pause=0.01)
+    return leader, "audit-log", [leader]
+
+
+@scenario()
+def lost_disks(nodes, leader, *followers):
+    for i in followers:
+        nodes.stop(i)
+        nodes.wipe(i)
+    wait_for(lambda: not nodes.is_ready(leader))
+    for i in followers:
+        nodes.start(i)
+    wait_for(lambda: "bellwether recover" in json.dumps(nodes.doctor(leader)), PROMISED_SECONDS)
+    return leader, "no-quorum", list(followers)
+
+
+@scenario()
+def refill(nodes, leader, follower, _):
+    for number in range(20):
+        nodes.ask(leader, "PUT", f"/key/{number}", json.dumps("x" * 500_000))
+    nodes.stop(follower)
+    nodes.wipe(follower)
+    nodes.hosts.limit(300_000)
+    nodes.start(follower)
+    return leader, "refilling", [follower]
+
+
+@scenario()
+def wrong_secret(nodes, leader, follower, _):
+    nodes.stop(follower, signal.SIGTERM)
+    nodes.path(follower, "secret").write_text("the secret of another cluster")
+    nodes.start(follower)
+    return leader, "wrong-secret", [follower]
+
+
+@scenario([[0, 0, 400], [0, 0, 400], [400, 400, 0]])
+def slow_leader_and_far_follower(nodes, *_):
+    wait_for(lambda: nodes.roles()[0] == 0 or not nodes.ask(nodes.roles()[0], "POST", "/v1/leader?to=node-1"))
+    nodes.write(0)
+    nodes.path(0, "slow").touch()
+    wait_for(lambda: "slow-disk" in json.dumps(nodes.doctor(0)), PROMISED_SECONDS)
+    assert "leader move" not in json.dumps(nodes.doctor(0))
+    return 0, "slow-disk", [0]
+
+
+@scenario()
+def quiet_idle(nodes, leader, follower, _):
+    nodes.repeat(lambda: nodes.ask(follower, "GET", "/key/a?min_revision=999999&timeout=2s"), 0)
+    return leader, None, []
+
+
+@scenario()
+def quiet_loaded(nodes, leader, *_):
+    for i in range(3):
+        nodes.write(i, pause=0.005)
+    return leader, None, []
+
+
+@scenario(250)
+def quiet_far(nodes, leader, follower, _):
+    nodes.write(follower)
+    nodes.repeat(lambda: nodes.ask(follower, "GET", "/key/load?consistency=linearizable"), 0.05)
+    return leader, None, []
+
+
+@scenario()
+def quiet_after_rolling_restarts(nodes, leader, *_):
+    nodes.write(leader)
+    for i in [0, 1, 2] * 2:
+        nodes.stop(i, signal.SIGTERM)
+        nodes.start(i)
+        wait_for(lambda i=i: nodes.is_ready(i))
+    return leader, None, []
+
+
+def play(name, library):
+    """Returns what was wrong, or None."""
+    inject, round_trips_ms = SCENARIOS[name]
+    with Nodes(round_trips_ms, library) as nodes:
+        time.sleep(3)
+        asked, cause, faulty = inject(nodes, *nodes.roles())
+        names = faulty and sorted(f"node-{i + 1}" for i in faulty)
+        deadline = time.monotonic() + PROMISED_SECONDS
+        while time.monotonic() < deadline:
+            findings = nodes.doctor(asked)["findings"]
+            if cause is None and findings != []:
+                return findings or "no report"
+            first = (findings or [None])[0]
+            if first and first["cause"] == cause and names in (ANY, sorted(first["nodes"])):
+                return None
+            time.sleep(0.5)
+        return cause and (findings or "no findings")
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("names", nargs="*", default=list(SCENARIOS), metavar="SCENARIO")
+    arguments = parser.parse_args()
+
+    failed = False
+    with tempfile.TemporaryDirectory() as place:
+        library = f"{place}/faults.so"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, f"{os.path.dirname(__file__)}/faults.c"], check=True)
+        for name in arguments.names:
+            try:
+                wrong = [problem for _ in range(arguments.rounds) if (problem := play(name, library))]
+            except CannotRunError as why:
+                print(f"health: {name} is skipped, {why}", flush=True)
+                continue
+            print(f"{name}: right in {arguments.rounds - len(wrong)} of {arguments.rounds}", *wrong, flush=True)
+            failed |= len(wrong) * 10 > arguments.rounds
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
