@@ -6,7 +6,7 @@ import { setText } from "./shared/dom.js";
 import { originStatus } from "./shared/feed.js";
 import { health, watchHealth } from "./shared/health.js";
 import { ask, logIn, logOut, user } from "./shared/http.js";
-import { makeClusterScreen, makeSharedPanels } from "./cluster/overview.js";
+import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
 import { makeLabScreen } from "./lab/lab.js";
 import { makeOperateScreen } from "./operate/operate.js";

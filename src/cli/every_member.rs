@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 
-use bellwether_client::{Client, Error, NodeStatus};
+use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
 
 pub struct Asked {
     /// The endpoint, or the member's advertised address.
@@ -25,7 +25,14 @@ impl Asked {
 
 /// Asks the endpoints for their status, and then the other members that they name.
 pub async fn ask(client: &Client) -> Vec<Asked> {
-    let asked = |(url, status): (String, _)| Some(Asked { client: client.of([&url]).ok()?, url, status });
+    let asked = |(url, status): (String, Result<NodeStatus, Error>)| {
+        // A load balancer may lead to another node next time. Only a user who sees the members may name one.
+        let node = match status.as_ref().ok().filter(|status| !status.members.is_empty()) {
+            Some(status) => client.through(&url, &status.node_id),
+            None => client.of([&url]),
+        };
+        Some(Asked { client: node.ok()?, url, status })
+    };
     let mut answers: Vec<Asked> = client.status().await.into_iter().filter_map(asked).collect();
 
     let heard = || answers.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
@@ -34,19 +41,36 @@ pub async fn ask(client: &Client) -> Vec<Asked> {
         for member in &status.members {
             let has_answered = heard().any(|(_, status)| status.node_id == member.node_id);
             if !has_answered && answers.iter().all(|asked| asked.url != member.url) {
-                others.entry(&member.node_id).or_insert((&member.url, endpoint));
+                others.entry(&member.node_id).or_insert((&member.url, endpoint, status));
             }
         }
     }
 
-    let others = others.into_iter().map(|(name, (url, endpoint))| ask_member(client, name, url, endpoint));
+    let others = others
+        .into_iter()
+        .map(|(name, (url, endpoint, known))| ask_member(client, name, url, endpoint, known));
     let others = join_all(others).await;
     answers.extend(others.into_iter().flatten());
     answers
 }
 
-/// `endpoint` is a node that knows the member.
-async fn ask_member(client: &Client, name: &str, url: &str, endpoint: &str) -> Option<Asked> {
+/// Whether a node lists the one that has named it, or lists nobody yet.
+fn is_of_same_cluster(status: &NodeStatus, known: &NodeStatus) -> bool {
+    let witness = known.members.iter().find(|member| member.node_id == known.node_id);
+    let is_witness = |member: &MemberStatus| {
+        witness.is_none_or(|it| (&it.node_id, &it.url) == (&member.node_id, &member.url))
+    };
+    status.members.is_empty() || status.members.iter().any(is_witness)
+}
+
+/// `endpoint` is a node that knows the member, and `known` is its status.
+async fn ask_member(
+    client: &Client,
+    name: &str,
+    url: &str,
+    endpoint: &str,
+    known: &NodeStatus,
+) -> Option<Asked> {
     let relayed = client.through(endpoint, name).ok()?;
     match relayed.status_of(endpoint).await {
         // An older version ignores the name, and answers itself.
@@ -55,7 +79,11 @@ async fn ask_member(client: &Client, name: &str, url: &str, endpoint: &str) -> O
         }
         _ => {
             let direct = client.of([url]).ok()?;
-            Some(Asked { url: url.to_owned(), status: direct.status_of(url).await, client: direct })
+            let stranger = || Error::Unreachable { why: format!("{url} belongs to another cluster") };
+            let status = direct.status_of(url).await;
+            let status = status
+                .and_then(|status| is_of_same_cluster(&status, known).then_some(status).ok_or_else(stranger));
+            Some(Asked { url: url.to_owned(), status, client: direct })
         }
     }
 }

@@ -35,7 +35,8 @@ impl Healthcheck {
         let tls = Tls { trusts_anybody: url.starts_with("https:"), ..Tls::default() };
         let client = Client::with([url], None, &tls)?;
         let asking = client.exchange(&client.endpoints()[0], Method::GET, "/readyz/replica", String::new());
-        match endpoints::request(Call::Read, asking)? {
+        let hint = "if the node demands client certificates, give it LISTEN_METRICS_URLS";
+        match endpoints::request(Call::Read, asking).map_err(|failure| failure.hint(hint))? {
             (200, _) => output::line("ok"),
             (_, why) => Err(Failure::error(output::cell(&why))),
         }

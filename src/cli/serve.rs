@@ -80,7 +80,9 @@ impl Serve {
         // Nobody may be reading standard error, so even the reason for the end must not block.
         let failure = serve(config, self.exit_with_stdin).err();
         let exit = failure.as_ref().map(Failure::exit);
-        log_queue::finish(move || drop(failure.map(|failure| failure.report())));
+        log_queue::finish(move || {
+            failure.as_ref().map(Failure::report);
+        });
         exit.map_or(Ok(()), |exit| Err(Failure::passed(exit as u8)))
     }
 }

@@ -158,8 +158,15 @@ async fn hidden_silent(node: &Client) -> Vec<String> {
 
 /// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
 async fn health(rows: &[Row]) -> Option<Health> {
-    let judges = rows.iter().filter(|row| !row.status.members.is_empty());
-    get(&judges.max_by_key(|row| (row.status.leads(), row.status.term))?.client, "/v1/diagnosis").await
+    let mut judges: Vec<&Row> = rows.iter().filter(|row| !row.status.members.is_empty()).collect();
+    judges.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
+    // A node of an older version has no verdict.
+    for judge in judges {
+        if let Some(health) = get(&judge.client, "/v1/diagnosis").await {
+            return Some(health);
+        }
+    }
+    None
 }
 
 /// Members that other nodes know, but that did not answer.

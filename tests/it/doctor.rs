@@ -330,6 +330,11 @@ async fn an_expiring_certificate() {
     for (days, severity) in [(345, "warning"), (362, "serious")] {
         cluster.put(1, "/v1/lab/clock", &json!({"aheadMs": days * DAY_MS}).to_string()).await.expect(200);
         let report = finds_with(&cluster, &[&ca], severity, "certificate", &[1]).await;
+        let metrics = cluster.get(1, "/metrics").await.text();
+        assert!(
+            metrics.contains(&format!(r#"{{cause="certificate",severity="{severity}"}} 1"#)),
+            "{metrics}"
+        );
         let file = report["findings"][0]["command"].as_str().and_then(|command| command.rsplit(' ').next());
         assert!(std::path::Path::new(file.expect("a command")).is_file(), "{report}");
     }

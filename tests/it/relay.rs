@@ -45,6 +45,9 @@ async fn a_relayed_request_has_the_permissions_of_its_sender() {
     cluster.ask_until(near, top(), 401).await;
     cluster.ask_until(near, as_user(top(), "root"), 200).await;
     cluster.ask(near, as_user(top(), "alice")).await.expect(403);
+    let put = || at(cluster.name(far), Request::post("/v3/kv/put", r#"{"key":"YQ=="}"#));
+    cluster.ask(near, as_user(put(), "root")).await.expect(200);
+    cluster.ask(near, as_user(put(), "alice")).await.expect(403);
 
     // Without a login, `status` still shows who is missing.
     cluster.kill9(far);

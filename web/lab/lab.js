@@ -9,7 +9,7 @@ import { makeChecker } from "./checker.js";
 import { makeFaultButtons } from "./faults.js";
 import { makeLessons } from "./lessons.js";
 import { makeLinks } from "./links.js";
-import { makeHeading } from "../cluster/overview.js";
+import { makeHeading } from "../cluster/screen.js";
 import { healEverything } from "./repair.js";
 import { makeScissors } from "./scissors.js";
 import { makeSlowElection } from "./slow-election.js";

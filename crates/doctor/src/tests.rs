@@ -202,6 +202,9 @@ fn late_pings_are_lost_packets_unless_the_cpu_explains_them() {
     assert_eq!(found(&survey), [(Cause::PacketLoss, "node-3".to_owned())]);
     survey.facts[2].late_timers = 5;
     assert_eq!(found(&survey), []);
+    survey.facts[2].late_timers = 0;
+    survey.facts[2].pauses = Some(Episodes { count: 1, recent: 1, ..Episodes::default() });
+    assert_eq!(found(&survey), []);
 }
 
 #[test]
@@ -211,4 +214,12 @@ fn one_power_failure_is_no_crash_loop() {
     assert_eq!(found(&survey), []);
     survey.facts[1].crashes = vec![20, 15, 10, 5];
     assert_eq!(found(&survey), [(Cause::Restarts, "node-2".to_owned())]);
+}
+
+#[test]
+fn clean_restarts_are_only_a_warning() {
+    let mut survey = healthy(3);
+    survey.facts[0].members[2].restarts = 3;
+    let first = &diagnose(&survey, &[]).findings[0];
+    assert_eq!((first.cause, first.severity), (Cause::Restarts, Severity::Warning));
 }

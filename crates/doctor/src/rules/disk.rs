@@ -165,7 +165,7 @@ pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
             title: format!("{node} cannot write its audit log."),
             evidence: format!("Writing to AUDIT_LOG_FILE fails: {error}. {lost}"),
             advice: format!(
-                "On the machine of {node}, free space on that disk or repair the path. No restart is needed."
+                "On the machine of {node}, free space on that disk, or repair the path or the pipe."
             ),
             command: "df -h".to_owned(),
         })

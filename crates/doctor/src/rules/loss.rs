@@ -3,7 +3,7 @@
 use super::network::{Link, all_links, host_of, ping};
 use super::process;
 use crate::cluster::Cluster;
-use crate::facts::Member;
+use crate::facts::{Facts, Member};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
@@ -29,7 +29,10 @@ fn is_lossy(cluster: &Cluster<'_>, link: Link<'_>) -> bool {
 }
 
 fn has_starved_end(cluster: &Cluster<'_>, link: Link<'_>) -> bool {
-    link.into_iter().filter_map(|end| cluster.facts_of(end)).any(process::is_starved_now)
+    // Even a single pause delays the pings and fills the buffers, so that TCP retransmits.
+    let has_paused = |facts: &Facts| facts.pauses.is_some_and(|pauses| pauses.recent > 0);
+    let mut ends = link.into_iter().filter_map(|end| cluster.facts_of(end));
+    ends.any(|facts| process::is_starved_now(facts) || has_paused(facts))
 }
 
 /// The one member that all these links have in common, if there are several of them.

@@ -42,9 +42,9 @@ pub fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
     let counts: Vec<_> =
         counts.into_iter().filter(|(_, count)| count.saturating_mul(CRASHES) >= most).collect();
 
-    let is_recent = |(member, _): &(&Member, usize)| match cluster.facts_of(member) {
-        Some(facts) if seen(member) < CRASHES => facts.crashes.iter().any(|age| *age <= LOOP_SECONDS),
-        _ => true,
+    // Clean restarts may be an operator's, so they are only a warning.
+    let is_recent = |(member, _): &(&Member, usize)| {
+        cluster.facts_of(member).is_none_or(|facts| facts.crashes.iter().any(|age| *age <= LOOP_SECONDS))
     };
     let nodes: Vec<String> = counts.iter().map(|(member, _)| member.node_id.clone()).collect();
     let times = counts

@@ -43,15 +43,16 @@ fn better_leader<'a>(cluster: &Cluster<'a>, slow: &[String]) -> Option<&'a Membe
 
 /// An estimate of the time in which this leader gets an entry onto the disks of a majority.
 fn commit_ms(cluster: &Cluster<'_>, leader: &Member) -> Option<f64> {
-    let own_ms = |member: &Member| {
-        let facts = cluster.facts_of(member)?;
-        Some(facts.fsync.map_or(0.0, |fsync| fsync.ms) + 2.0 * process::delay_ms(facts))
-    };
+    let fsync_ms = |member: &Member| Some(cluster.facts_of(member)?.fsync.map_or(0.0, |fsync| fsync.ms));
+    // A message waits for the CPU once in each direction.
+    let cpu_ms = |member: &Member| Some(2.0 * process::delay_ms(cluster.facts_of(member)?));
     let followers = cluster.members.iter().filter(|it| it.voter && it.member_id != leader.member_id);
-    let ack_ms = |member: &Member| Some(cluster.link(leader, member)?.round_trip_ms? + own_ms(member)?);
+    let ack_ms = |member: &Member| {
+        Some(cluster.link(leader, member)?.round_trip_ms? + fsync_ms(member)? + cpu_ms(member)?)
+    };
     let mut acks: Vec<f64> = followers.filter(|member| cluster.works(member)).filter_map(ack_ms).collect();
     acks.sort_by(f64::total_cmp);
 
     // The leader is part of the majority.
-    Some(acks.get(cluster.majority().checked_sub(2)?)?.max(own_ms(leader)?))
+    Some(acks.get(cluster.majority().checked_sub(2)?)?.max(fsync_ms(leader)?) + cpu_ms(leader)?)
 }

@@ -136,9 +136,11 @@ pub(super) async fn call(
 ) -> Result<Response<Body>, Failure> {
     let mut request = grpc_request(&method, requests);
     request.headers_mut().extend(metadata(&parts.headers));
-    // A certificate does not identify a user in the gateway, as in etcd, so only the address is passed on.
+    // A certificate does not identify a user in the gateway, as in etcd, so only the address is passed on. A user
+    // without a certificate is one whose login the member that relays this request has checked.
     if let Some(remote) = parts.extensions.get::<Arc<Remote>>() {
-        request.extensions_mut().insert(Arc::new(Remote::new(remote.address)));
+        let user = remote.user.clone().filter(|_| remote.certificate.is_none());
+        request.extensions_mut().insert(Arc::new(Remote { user, ..Remote::new(remote.address) }));
     }
     let Ok(answer) = services.oneshot(request).await;
     if let Some(status) = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)

@@ -30,8 +30,7 @@ impl Session {
     pub fn facts(&self) -> Result<Facts> {
         self.authorize("facts", Access::Login)?;
         let has_repaired_table = self.node().directory.has_damaged_table();
-        let mut facts =
-            Facts { certificates: self.certificates(), has_repaired_table, ..self.measurements() };
+        let mut facts = Facts { has_repaired_table, ..self.measurements() };
         // A caller who may not see the clients still gets the other facts.
         if self.may(Access::Root) {
             let Busiest { window, total, clients, .. } = self.busiest()?;
@@ -135,6 +134,7 @@ impl Session {
             lacks_room: self.lacks_room(),
             resident_bytes: process::resident_bytes(),
             memory_limit_bytes: process::memory_limit(),
+            certificates: self.certificates(),
             settings: shared_settings(config),
             backup_age_seconds: node
                 .last_backup

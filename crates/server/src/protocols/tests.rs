@@ -39,8 +39,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The callers, which are the columns of the table. `reads`, `writes` and `both` may read, write, or do both
 /// with the keys in [`RANGES`].
 const CALLERS: [&str; 6] = ["nobody", "user", "reads", "writes", "both", "root"];
-/// The keys of the requests: those from `a` up to `b`, and the places in the queues of a lock and an election.
-const RANGES: [(&str, &str); 3] = [("a", "b"), ("locks/a/", "locks/a0"), ("elections/a/", "elections/a0")];
+/// The keys of the requests: those from `a` up to `b`, and the places in the queues of all locks and an election.
+const RANGES: [(&str, &str); 3] = [("a", "b"), ("locks/", "locks0"), ("elections/a/", "elections/a0")];
 
 /// The bodies of requests that need one. All other requests are empty.
 const BODIES: &[(&str, &str)] = &[
