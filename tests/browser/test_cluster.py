@@ -82,7 +82,8 @@ def test_no_follower_seems_to_be_ahead_of_the_leader(page, plain):
     )
 
     def drawn_under_load():
-        plain.run("bench", "put", "--rate", "50", "--keys", "5", "--duration", "2s", "--warmup", "1ms")
+        load = ["--rate", "50", "--keys", "5", "--duration", "2s", "--warmup", "1ms"]
+        plain.run("bench", "put", "--endpoint", f"127.0.0.1:{plain.port + column}", *load)
         rows = [row[1:] for row in page.evaluate("rows") if row[0] in ("Last entry", "Committed", "Applied")]
         rows = [[int(cell.replace(",", "")) for cell in row] for row in rows]
         return len({row[column] for row in rows}) > 3 and rows

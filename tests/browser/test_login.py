@@ -1,6 +1,5 @@
 """The page while authentication is on."""
 
-
 import pytest
 from playwright.sync_api import expect
 from support import log_in
@@ -85,7 +84,7 @@ def test_a_reader_gets_explanations_instead_of_denied_requests(page, secured):
     expect(page.locator(".activity").get_by_text("Only users with the role root")).to_have_count(2)
     expect(page.get_by_text("Only users who may read the prefix locks/")).to_be_visible()
     page.get_by_role("link", name="Operate").click()
-    expect(page.get_by_text("Only users with the role root can see the users")).to_be_visible()
+    expect(page.get_by_text("No leases.")).to_be_visible()
     page.wait_for_timeout(1000)
     assert denied == []
 

@@ -109,7 +109,9 @@ class Nodes(contextlib.ExitStack):
     def drop(self, i, rule):
         """Drops the matching packets from the other hosts."""
         chain = f'chain in {{ type filter hook input priority 0; iifname "wan" {rule} drop; }}'
-        subprocess.run([*self.hosts.inside(i), "nft", "-f", "-"], input=f"table ip faults {{\n{chain}\n}}\n", text=True, check=True)
+        subprocess.run(
+            [*self.hosts.inside(i), "nft", "-f", "-"], input=f"table ip faults {{\n{chain}\n}}\n", text=True, check=True
+        )
 
     def doctor(self, i):
         """The report through this one node. The advertised addresses cannot be reached from here."""
