@@ -251,7 +251,7 @@ async fn write(
             out.write_all(&part).map_err(cannot("write to", name))?;
             unsynced += part.len();
             if unsynced >= SYNC_BYTES && target.is_file() {
-                bellwether_base::env::disk::sync_data(&file).map_err(cannot("write to", name))?;
+                bellwether_base::env::disk::sync_data(file).map_err(cannot("write to", name))?;
                 unsynced = 0;
             }
             bar.inc(part.len() as u64);

@@ -108,13 +108,13 @@ mod tests {
 
     #[test]
     fn a_recording_has_every_module_that_is_imported() {
-        let map: serde_json::Value = serde_json::from_str(&modules()).unwrap();
-        let modules = map["imports"].as_object().unwrap();
+        let map: serde_json::Value = serde_json::from_str(&modules()).expect("JSON");
+        let modules = map["imports"].as_object().expect("an object");
         assert!(modules.contains_key("page/shared/cluster.js"));
 
         for (name, address) in modules {
-            let (_, encoded) = address.as_str().unwrap().split_once(',').unwrap();
-            let script = String::from_utf8(BASE64_STANDARD.decode(encoded).unwrap()).unwrap();
+            let (_, encoded) = address.as_str().expect("text").split_once(',').expect("a data URL");
+            let script = String::from_utf8(BASE64_STANDARD.decode(encoded).expect("Base64")).expect("UTF-8");
             for (_, imported) in
                 script.lines().filter_map(|line| line.strip_suffix("\";")?.split_once(" from \""))
             {

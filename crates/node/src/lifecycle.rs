@@ -1,5 +1,6 @@
 //! The life of a node: opened, run, drained, stopped.
 
+mod scaling;
 mod services;
 
 use std::io;

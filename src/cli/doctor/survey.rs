@@ -98,8 +98,7 @@ async fn ask_endpoints(client: &Client) -> Vec<(String, Answer)> {
     };
     let mut answers: Vec<(String, Answer)> = client.endpoints().iter().map(late).collect();
     let numbered = async |(place, url): (usize, &String)| (place, ask_for_all(client, url).await);
-    let mut asking: FuturesUnordered<_> =
-        client.endpoints().iter().enumerate().map(|it| numbered(it)).collect();
+    let mut asking: FuturesUnordered<_> = client.endpoints().iter().enumerate().map(numbered).collect();
 
     let mut deadline = Instant::now() + GATHER_PATIENCE;
     while let Ok(Some((place, answer))) = timeout_at(deadline, asking.next()).await {

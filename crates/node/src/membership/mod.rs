@@ -8,7 +8,6 @@
 //! - `addresses` finds members that have moved.
 //! - `register` tells every member about each start, and `admission` refuses copies of a directory. `runs` remembers
 //!   the last start of each member.
-//! - `scaling` lets a node leave its cluster, and come back on the same directory.
 //! - `repair` gets a new table from another member, if the directory's own is damaged.
 //! - `restore` founds a cluster with the content of a backup, and `takeover` with the data of a stopped etcd.
 //!   `survivors` reads the directories of a cluster without a majority.
@@ -27,7 +26,6 @@ pub mod register;
 pub mod repair;
 pub mod restore;
 pub mod runs;
-mod scaling;
 mod steps;
 pub mod survivors;
 pub mod takeover;

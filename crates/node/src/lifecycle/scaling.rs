@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::identity::{Identity, Membership};
+use crate::membership::identity::{Identity, Membership};
 use crate::{Node, data_dir};
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
