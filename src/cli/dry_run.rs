@@ -9,10 +9,11 @@ use bellwether_node::Node;
 use bellwether_node::config::Config;
 use bellwether_server::serve::{check_files, check_host};
 
-pub fn describe(config: &Config) -> Result<(), Failure> {
+/// `needs_addresses` is false for settings that may be those of another machine.
+pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
     let failed = |error| Failure::error(format!("{error:#}"));
     check_files(config).map_err(failed)?;
-    let notes = endpoints::runtime()?.block_on(check_host(config)).map_err(failed)?;
+    let notes = endpoints::runtime()?.block_on(check_host(config, needs_addresses)).map_err(failed)?;
 
     let (name, dir) = (&config.name, config.data_dir.display());
     let mut is_running = false;

@@ -56,7 +56,8 @@ fn describe(mut settings: WrittenSettings, remarks: &[String]) -> Result<(), Fai
     super::settings::complete(&mut settings);
     let (_, config) = settings.resolve().map_err(Failure::usage)?;
     remarks.iter().try_for_each(output::line)?;
-    dry_run::describe(&config)
+    // Operators try the flags of all members on one machine.
+    dry_run::describe(&config, false)
 }
 
 fn read_yaml(path: &Path) -> Result<Vec<(String, String)>, String> {

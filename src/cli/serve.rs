@@ -58,7 +58,7 @@ impl Serve {
         }
         if self.check {
             warnings.iter().chain(&outdated).for_each(output::note);
-            return dry_run::describe(&config);
+            return dry_run::describe(&config, true);
         }
         config.supervisor = self.control;
         logging::init(&given.log, config.name.as_str()).map_err(|error| {

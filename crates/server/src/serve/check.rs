@@ -15,10 +15,27 @@ use bellwether_base::env::process;
 use bellwether_node::config::{Config, ListenAddress, Listeners, Memory};
 
 /// Fails if the start would. Returns notes about what may change until then, such as a port that is in use.
-pub async fn check_host(config: &Config) -> anyhow::Result<Vec<String>> {
+/// Unless `needs_addresses`, an address that this machine does not have is only a note, too.
+pub async fn check_host(config: &Config, needs_addresses: bool) -> anyhow::Result<Vec<String>> {
     Memory::within(process::memory_limit()).map_err(anyhow::Error::msg)?;
     let dir = &config.data_dir;
-    check_data_dir(dir).with_context(|| format!("DATA_DIR {}", dir.display()))?;
+    let mut notes = Vec::new();
+    let is_denied = |error: &anyhow::Error| {
+        error.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == ErrorKind::PermissionDenied)
+    };
+    match check_data_dir(dir) {
+        // Before its first start, a service does not have its state directory yet, which systemd creates.
+        Err(error)
+            if is_denied(&error)
+                && dir.parent().is_some_and(|parent| parent.is_absolute() && !parent.exists()) =>
+        {
+            notes.push(format!(
+                "this user cannot create {}, so its parent must exist at the start",
+                dir.display()
+            ));
+        }
+        checked => checked.with_context(|| format!("DATA_DIR {}", dir.display()))?,
+    }
 
     let audit = config.audit_log_file.as_deref().filter(|file| !LineFile::is_stream(file));
     let secret = config.cluster_secret_file.as_deref().filter(|file| !file.exists());
@@ -26,7 +43,8 @@ pub async fn check_host(config: &Config) -> anyhow::Result<Vec<String>> {
         let Some(file) = file else { continue };
         check_file(file, dir).with_context(|| format!("{setting}: cannot write to {}", file.display()))?;
     }
-    check_addresses(config).await
+    notes.extend(check_addresses(config, needs_addresses).await?);
+    Ok(notes)
 }
 
 fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
@@ -70,7 +88,7 @@ fn check_file(file: &Path, data_dir: &Path) -> io::Result<()> {
     }
 }
 
-async fn check_addresses(config: &Config) -> anyhow::Result<Vec<String>> {
+async fn check_addresses(config: &Config, are_needed: bool) -> anyhow::Result<Vec<String>> {
     let Listeners { clients, members, probes, .. } = &config.listeners;
     let mut addresses = vec![SocketAddr::new(config.listen.parse()?, config.port)];
     for url in clients.iter().chain(members).chain(probes) {
@@ -90,6 +108,9 @@ async fn check_addresses(config: &Config) -> anyhow::Result<Vec<String>> {
             // The node or the etcd that this one will replace may still be running.
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 notes.push(format!("port {} is in use, and must be free at the start", address.port()));
+            }
+            Err(error) if !are_needed => {
+                notes.push(format!("a start could not listen on {address} here: {error}"))
             }
             Err(error) => {
                 bail!("cannot listen on {address}: {error}; check LISTEN, PORT and the LISTEN_*_URLS")
