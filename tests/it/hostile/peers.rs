@@ -139,6 +139,10 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
             let change = Some(pb::change_members_request::Change::Remove(7));
             pb::ChangeMembersRequest { header, change }.encode_to_vec()
         }
+        "Relay" => {
+            let (method, target) = ("DELETE".to_owned(), "/v1/keys?all=true&forward=true".to_owned());
+            pb::RelayRequest { header, method, target, ..Default::default() }.encode_to_vec()
+        }
         _ if OPEN.contains(&method) => Vec::new(),
         _ => panic!("{method} needs a harmful message here"),
     }
