@@ -161,6 +161,8 @@ fn a_client_is_heavy_by_its_share_of_all_nodes_and_serious_by_its_effect() {
 fn a_starved_node_is_not_proposed_as_the_leader() {
     let mut survey = healthy(3);
     survey.facts[..2].iter_mut().for_each(|facts| facts.core_delay_ms = 90.0);
+    // A write waits for the leader's CPU four times, and a transfer is advised only if it shortens that.
+    survey.facts[0].writes = takes(360.0);
     assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether leader move node-3");
     survey.facts[2].core_delay_ms = 90.0;
     assert_eq!(diagnose(&survey, &[]).findings[0].command, "bellwether status --watch");
