@@ -77,7 +77,7 @@ impl Serve {
             );
         }
 
-        // Nobody may be reading standard error, so even the reason for the end must not block.
+        // Standard error may have no reader, so even the final error message must not block.
         let failure = serve(config, self.exit_with_stdin).err();
         let exit = failure.as_ref().map(Failure::exit);
         log_queue::finish(move || {

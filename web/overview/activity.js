@@ -1,4 +1,4 @@
-// What the clients do: the busiest ones, their slow requests, and the locks that they hold or wait for.
+// Client activity: the busiest clients, their slow requests, and the locks that they hold or wait for.
 
 import { anyMember, members, reached } from "../shared/cluster.js";
 import { duration, el, millis, number, setText, visible } from "../shared/dom.js";

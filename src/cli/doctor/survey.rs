@@ -88,7 +88,7 @@ fn note_failure(survey: &mut Survey, refusal: &mut Option<Error>, url: String, e
     survey.unanswered.push(Unanswered { url, why });
 }
 
-/// What one node has sent, and the names and URLs of the members that it knows.
+/// The facts that one node has sent, and the names and URLs of the members that it knows.
 type Answer = Result<(Survey, Vec<(String, String)>), Error>;
 
 /// The answers in the order of the endpoints. A paused node delays them only by [`GRACE`].

@@ -1,4 +1,4 @@
-//! What clients get: a failed probe, failed requests and slow ones.
+//! The symptoms that clients see: a failed probe, failed requests and slow ones.
 //!
 //! A symptom is a finding whether or not a rule knows its cause, so a fault that nobody has foreseen cannot end in
 //! *No findings*. It also tells how bad a known cause is. For example, an fsync of 100 ms is only a warning, but

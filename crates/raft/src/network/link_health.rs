@@ -1,4 +1,4 @@
-//! What the pings of one link reveal besides its round trip: lost packets, a wrong clock, and the reason why the
+//! The health of one link, as its pings show it: lost packets, a wrong clock, and the reason why the
 //! other member refuses this one. Only the diagnosis reads this, and no decision of consensus depends on it.
 //!
 //! TCP hides a lost packet, but the answer then comes late. For example, if most pings take 1 ms and every

@@ -45,7 +45,7 @@ pub fn socket_address(name: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
 
-/// The lowest CPU quota that applies to this process. `None` means that there is none.
+/// The lowest CPU quota that applies to this process. Returns `None` without a quota.
 pub fn cpu_limit() -> Option<CpuLimit> {
     None
 }
