@@ -52,8 +52,8 @@ class Client:
 
 
 class Cluster:
-    def __init__(self, round_trips_ms, *flags):
-        self.hosts, self.flags = Hosts(round_trips_ms), flags
+    def __init__(self, round_trips_ms, *flags, **network):
+        self.hosts, self.flags = Hosts(round_trips_ms, **network), flags
         self.directory = Path(tempfile.mkdtemp(prefix="bellwether-network-"))
         self.prepare()
         self.processes = [self.spawn(i) for i in self.hosts.all]

@@ -17,6 +17,8 @@ import time
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 MTU = 1500
+# For each version of IP, the place of the last byte of a packet's destination.
+DESTINATION = {4: 19, 6: 39}
 numbers = itertools.count(1)
 
 
@@ -24,15 +26,16 @@ def run(*command):
     subprocess.run([str(word) for word in command], check=True)
 
 
-def relay(devices, round_trips_ms, jitter, largest):
+def relay(devices, round_trips_ms, jitter, largest, versions):
     """Packets of one direction keep their order, as they do in the queue of a router."""
     queue, last, order, rng = [], {}, itertools.count(), random.Random(1)
     while True:
         wait = max(0, queue[0][0] - time.monotonic()) if queue else None
         for device in select.select(devices, [], [], wait)[0]:
             packet, source = os.read(device, MTU), devices.index(device)
-            target = packet[19] - 1
-            if packet[0] >> 4 != 4 or target not in range(len(devices)):
+            version = packet[0] >> 4
+            target = packet[DESTINATION[version]] - 1
+            if version not in versions or target not in range(len(devices)):
                 continue
             if len(packet) > min(largest[source], largest[target]):
                 continue
@@ -46,16 +49,20 @@ def relay(devices, round_trips_ms, jitter, largest):
 
 
 class Hosts:
-    def __init__(self, round_trips_ms):
-        """Takes the round trip for each pair of hosts, or one number for three hosts."""
+    def __init__(self, round_trips_ms, versions=(4,), filtered=None):
+        """Takes the round trip for each pair of hosts, or one number for three hosts.
+
+        The hosts have an address for each of these versions of IP. Packets of the filtered one get no answer.
+        """
         if isinstance(round_trips_ms, int):
             round_trips_ms = [[round_trips_ms] * 3] * 3
         self.number, self.all = next(numbers), range(len(round_trips_ms))
+        self.versions = versions
         self.jitter = multiprocessing.RawValue("d", 0)
         self.largest = multiprocessing.RawArray("i", [MTU for _ in self.all])
         self.holders = [subprocess.Popen(["unshare", "--net", "sleep", "infinity"]) for _ in self.all]
         self.devices = [self.connect(i) for i in self.all]
-        arguments = (self.devices, round_trips_ms, self.jitter, self.largest)
+        arguments = (self.devices, round_trips_ms, self.jitter, self.largest, set(versions) - {filtered})
         self.relay = multiprocessing.get_context("fork").Process(target=relay, args=arguments, daemon=True)
         self.relay.start()
 
@@ -69,8 +76,14 @@ class Hosts:
         run("ip", "link", "add", name, "type", "veth", "peer", "name", "near", "netns", pid)
         run("ip", "address", "add", f"10.{self.number}.{i + 1}.1/24", "dev", name)
         run("ip", "link", "set", name, "up")
-        for link, address in (("wan", self.far(i)), ("near", self.near(i))):
-            run(*self.inside(i), "ip", "address", "add", f"{address}/24", "dev", link)
+        run(*self.inside(i), "ip", "address", "add", f"{self.near(i)}/24", "dev", "near")
+        if 4 in self.versions:
+            run(*self.inside(i), "ip", "address", "add", f"{self.far(i)}/24", "dev", "wan")
+        if 6 in self.versions:
+            run(*self.inside(i), "ip", "address", "add", f"{self.far(i, 6)}/64", "dev", "wan", "nodad")
+        else:
+            # As in a container without IPv6, where not even ::1 exists.
+            run(*self.inside(i), "sh", "-c", "cd /proc/sys/net/ipv6 2>&- || exit 0; echo 1 >conf/all/disable_ipv6")
         for link in ("lo", "wan", "near"):
             run(*self.inside(i), "ip", "link", "set", link, "up")
         return device
@@ -79,9 +92,9 @@ class Hosts:
         """The words before a command that runs on this host."""
         return ["nsenter", f"--net=/proc/{self.holders[i].pid}/ns/net"]
 
-    def far(self, i):
+    def far(self, i, version=4):
         """The address for the other hosts."""
-        return f"10.0.0.{i + 1}"
+        return f"10.0.0.{i + 1}" if version == 4 else f"2001:db8::{i + 1}"
 
     def near(self, i):
         """The address for the test."""

@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from clusters import Bellwether, Etcd, until
+from families import families
 from hosts import MTU
 from placement import jitter, placement
 
@@ -160,6 +161,7 @@ def main():
     steps = {"failover": failover, "latency": latency, "wipe": wipe, "black-hole": black_hole}
     # These have their own round trips.
     whole_steps = {
+        "families": lambda _: families(report),
         "stability": stability,
         "placement": lambda _: placement(report),
         "jitter": lambda arguments: jitter(report, 2 * arguments.seconds),
