@@ -378,7 +378,7 @@ async fn clients_do_not_pass_for_members_nor_members_for_clients() {
     let mut plain = Raw::connect(cluster.port(0)).await.expect("it listens");
     plain.send(&member).await;
     assert!(plain.hear_end().await.bytes.is_empty(), "a member in plaintext");
-    assert!(cluster.told(0, "members must use TLS"));
+    cluster.wait_told(0, "members must use TLS").await;
 }
 
 async fn change(cluster: &Cluster, path: &str, body: Value) {

@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
@@ -88,6 +88,21 @@ pub(crate) fn serve(mut command: Command, env: &[(String, String)]) -> Command {
     let env = env.iter().map(|(name, value)| (format!("BELLWETHER_{name}"), value));
     command.arg("serve").env_clear().envs(env);
     command
+}
+
+/// Waits until a node has written the lines that it has logged so far.
+///
+/// A thread of its own writes them, so a response may overtake the line about its request. Logging wakes that thread,
+/// and it sleeps again when its queue is empty. Without `/proc`, this returns at once.
+pub(crate) fn wait_until_logged(pid: u32) {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let is_writing = |stat: String| stat.contains(" (log) R ") || stat.contains(" (log) D ");
+    let deadline = Instant::now() + crate::PATIENCE;
+    for thread in threads {
+        while std::fs::read_to_string(thread.path().join("stat")).is_ok_and(is_writing) && Instant::now() < deadline {
+            std::thread::sleep(END_POLL);
+        }
+    }
 }
 
 pub(crate) fn tail(log: &Path) -> String {

@@ -338,7 +338,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
     let mut heard = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, stranger.read_to_end(&mut heard)).await;
     assert!(ended.is_ok() && heard.len() <= 64, "{heard:?}");
-    assert!(cluster.told(0, "a client without the cluster secret tried to connect as a member"));
+    cluster.wait_told(0, "a client without the cluster secret tried to connect as a member").await;
 
     // A node with another secret cannot return, and says what to do.
     let other = dir.path().join("other");

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::Cluster;
-use crate::process::{Process, tail};
+use crate::process::{Process, tail, wait_until_logged};
 use crate::{Certs, Failure, PATIENCE, Reply, Request, eventually};
 
 impl Cluster {
@@ -137,11 +137,13 @@ impl Cluster {
 
     /// The log of a node, over all its starts.
     pub fn log(&self, i: usize) -> String {
+        self.pids().into_iter().for_each(wait_until_logged);
         std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
     }
 
     /// The logs of all nodes. A node's log is empty before its first start.
     pub fn logs(&self) -> Vec<String> {
+        self.pids().into_iter().for_each(wait_until_logged);
         let log = |i| std::fs::read_to_string(self.log_path(self.name(i))).unwrap_or_default();
         (0..self.len()).map(log).collect()
     }
