@@ -24,7 +24,7 @@ pub struct Alarm {
 enum AlarmAction {
     /// List the active alarms
     List,
-    /// Clear all alarms. One that a node has raised by itself ends only with its cause
+    /// Clear the alarms. An alarm that a node has raised itself remains until its cause is fixed
     Disarm,
 }
 

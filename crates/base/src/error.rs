@@ -24,7 +24,7 @@ pub enum Error {
     #[error("not the leader")]
     NotLeader { role: Role, leader: Option<LeaderHint> },
     /// No node can commit now, because a majority is unreachable. Nothing was changed; retry.
-    #[error("no quorum: {why}")]
+    #[error("no quorum: {}", why.trim_start_matches("no quorum: "))]
     NoQuorum { role: Role, why: String },
     /// Too many requests at once. Nothing was changed; retry after the pause.
     #[error("overloaded: {why}")]

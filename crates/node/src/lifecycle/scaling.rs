@@ -13,6 +13,7 @@ use bellwether_base::types::{MemberId, MemberName, Role};
 
 /// A removal needs two commits, and perhaps a leader transfer.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+const REMOVAL_ROUND_TRIPS: u32 = 8;
 
 impl Node {
     /// Whether the directory has the data of a member, which needs no peers to start.
@@ -49,7 +50,8 @@ impl Node {
     /// Has the leader remove a member, unless that would cost the quorum.
     pub async fn remove_member(&self, member: MemberId) -> Result<()> {
         let running = self.shared.running.get().ok_or_else(|| self.shared.health.no_cluster())?;
-        match running.members.change(Change::Remove(member.0), REMOVAL_TIMEOUT).await {
+        let timeout = running.consensus.timing().allow(REMOVAL_TIMEOUT, REMOVAL_ROUND_TRIPS);
+        match running.members.change(Change::Remove(member.0), timeout).await {
             Ok(_) | Err(Error::Unfit(Unfit::MemberNotFound, _)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::watch::limits::LEADERLESS_ELECTIONS;
 use bellwether_raft::Consensus;
@@ -19,11 +20,22 @@ impl Leaderless {
         let mut missed = 0;
         loop {
             missed = if consensus.summary().leader.is_some() { 0 } else { missed + 1 };
-            let leaderless = missed >= LEADERLESS_ELECTIONS;
-            self.0.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);
+            self.set(missed >= LEADERLESS_ELECTIONS);
+
+            // A leader between two checks counts, too. Otherwise a series of short elections, as in a rolling
+            // restart, could look like one long outage.
             let timing = consensus.timing();
-            tokio::time::sleep(timing.allow(timing.lease(), 1)).await;
+            let next_check = Instant::now() + timing.allow(timing.lease(), 1);
+            if missed > 0 && timeout_at(next_check, consensus.leader_known()).await.is_ok() {
+                missed = 0;
+                self.set(false);
+            }
+            sleep_until(next_check).await;
         }
+    }
+
+    fn set(&self, leaderless: bool) {
+        self.0.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);
     }
 
     pub fn now(&self) -> bool {

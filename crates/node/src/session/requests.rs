@@ -37,7 +37,8 @@ impl<S: Borrow<Session>> Tracked<S> {
         let finished = Finished { address, user, request: &self.request, outcome, ended: Instant::now() };
         let node = session.node();
         node.requests.note(&finished);
-        node.vitals.outcomes.note(&finished, || node.leaderless.now());
+        // A node that has only just started knows no leader either, but it has never claimed to be ready.
+        node.vitals.outcomes.note(&finished, || node.leaderless.now() && node.reads.has_recovered());
     }
 
     pub fn finish_with<T>(&mut self, result: Result<T>) -> Result<T> {

@@ -20,7 +20,7 @@ struct NamedLesson {
     name: String,
     /// Whether this cluster has the election policy that the lesson needs.
     fits: bool,
-    /// What each step does, with roles in place of the nodes' names.
+    /// A description of each step, with roles instead of node names.
     labels: Vec<String>,
     #[serde(flatten)]
     lesson: Lesson,
