@@ -1,63 +1,24 @@
-//! The command line: one file per subcommand, and the parts that they share.
+//! The command line.
 //!
-//! `main` parses a [`Cli`] and calls [`Cli::run`]. A subcommand does its work and returns a [`Failure`],
-//! which has an exit code. All output goes through `output`. `serve` calls `bellwether_server::serve`. Commands for keys,
-//! leases, users and members speak HTTP through `bellwether_client`. `up` runs `serve` as child processes, and
-//! `node` talks to a running `up`. `bench` uses `bellwether_load`. No subcommand decides anything about
-//! replication.
+//! `main` parses a [`Cli`] and calls [`Cli::run`]. A command does its work and returns a [`Failure`], which has an exit
+//! code. No command decides anything about replication: those for keys, leases, users and members speak HTTP through
+//! `bellwether_client`, `serve` calls `bellwether_server::serve`, and `up` runs `serve` as child processes.
+//!
+//! - `commands`: one module for each command;
+//! - `connect`: endpoints, contexts and logins;
+//! - `ui`: output, failures, help, prompts and completion;
+//! - `local`: the settings and directories of nodes on this machine;
+//! - `child`: runs a command of the user;
+//! - `formats`: the files of `import` and `export`;
+//! - `logging`: the log of a node.
 
-mod alarm;
-mod at;
-mod bench;
-mod certs;
-mod command;
-mod complete;
-mod context;
-mod del;
-pub mod docs;
-mod doctor;
-mod dry_run;
-mod du;
-mod elect;
-mod endpoints;
-mod etcd;
-mod etcd_data;
-mod every_member;
-mod export;
-mod failure;
+mod child;
+mod commands;
+mod connect;
 mod formats;
-mod get;
-mod healthcheck;
-mod history;
-mod import;
-mod incr;
-mod lab;
-mod leader;
-mod lease;
-mod lock;
+mod local;
 mod logging;
-mod login;
-mod ls;
-mod man;
-mod member;
-mod node;
-mod output;
-mod put;
-mod recover;
-mod revert;
-mod serve;
-mod settings;
-mod snapshot;
-mod status;
-mod stopped;
-mod target;
-mod template;
-mod top;
-mod txn;
-mod up;
-mod upgrade;
-mod users;
-mod watch;
+mod ui;
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -65,8 +26,14 @@ use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 
-pub use complete::answer_shell;
-pub use failure::{Exit, Failure, cannot};
+pub use self::commands::docs;
+use self::commands::{
+    alarm, bench, certs, del, doctor, du, elect, etcd, export, get, healthcheck, history, import, incr, lab,
+    leader, lease, lock, login, ls, man, member, node, put, recover, revert, serve, snapshot, status,
+    template, top, txn, up, upgrade, users, watch,
+};
+pub use self::ui::complete::answer_shell;
+pub use self::ui::failure::{Exit, Failure, cannot};
 
 /// The version, and the commit if the build knew it (`build.rs`).
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("BUILD_COMMIT") {

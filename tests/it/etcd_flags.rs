@@ -353,5 +353,8 @@ async fn members_share_a_certificate_and_an_address_serves_http_and_https() {
     members.wait_listed(2, 3).await;
     Request::get("/health").send(members.clients[0]).await.expect("it listens").expect(200);
     let ready = r#""msg":"This node is ready to serve client requests""#;
-    eventually(PATIENCE, || async { if members.log(0).contains(ready) { Ok(()) } else { Err(members.log(0)) } }).await;
+    eventually(PATIENCE, || async {
+        if members.log(0).contains(ready) { Ok(()) } else { Err(members.log(0)) }
+    })
+    .await;
 }

@@ -82,6 +82,20 @@ fn each_layer_of_http_names_only_those_below_it() {
     nowhere("a layer knows what stands on it", upwards);
 }
 
+#[test]
+fn no_command_is_the_library_of_another() {
+    let files = sources(&["src/cli"]).into_iter().filter(|(file, _)| !file.ends_with("src/cli/mod.rs"));
+    let mut imports = Vec::new();
+    for (file, text) in files {
+        let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+        let is_command =
+            file.parent().is_some_and(|dir| dir.ends_with("commands")) || file.ends_with("up/mod.rs");
+        let names_one = |line: &&str| line.contains("commands::") || (is_command && line.contains("super::"));
+        imports.extend(code.lines().filter(names_one).map(|line| format!("{}: {line}", file.display())));
+    }
+    nowhere("move what is shared out of src/cli/commands", imports);
+}
+
 /// Only in `advice.rs` does a test make sure that advice cannot destroy the last copy of the data.
 #[test]
 fn advice_about_data_directories_is_in_one_module() {

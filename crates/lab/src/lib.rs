@@ -4,7 +4,7 @@
 //! steps, and [`explain`] says what their results mean. Meanwhile, [`workload`] writes and reads, and judges the
 //! answers.
 //!
-//! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::lab`) starts a
+//! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::commands::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
 //! (`session::lab`), and their requests in the HTTP API (`lab`).
 //!

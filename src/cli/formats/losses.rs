@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bellwether_client::{Key, Value};
 
 use super::{FileFormat, Writer, json, read};
-use crate::cli::output;
+use crate::cli::ui::output;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

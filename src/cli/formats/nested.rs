@@ -11,7 +11,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{Entry, Failure, yaml};
-use crate::cli::output;
+use crate::cli::ui::output;
 use bellwether_api::limits::MAX_KEY_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

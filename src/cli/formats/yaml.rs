@@ -8,7 +8,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 use super::json::{self, Part};
 use super::nested::{Lines, twice};
 use super::unquoted;
-use crate::cli::output;
+use crate::cli::ui::output;
 
 /// Words that some programs do not read as text.
 const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];

@@ -9,6 +9,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Each module that has moved, and its path in version 0.2.0.
 const MOVED: &[(&str, &str)] = &[
+    ("bellwether::cli::local::start", "bellwether::cli::serve"),
     ("bellwether_api", "bellwether_server::api"),
     ("bellwether_base::env", "bellwether_core::env"),
     ("bellwether_base::env::failing_disk", "bellwether_core::node::lab::failing_disk"),

@@ -99,7 +99,9 @@ pub(crate) fn wait_until_logged(pid: u32) {
     let is_writing = |stat: String| stat.contains(" (log) R ") || stat.contains(" (log) D ");
     let deadline = Instant::now() + crate::PATIENCE;
     for thread in threads {
-        while std::fs::read_to_string(thread.path().join("stat")).is_ok_and(is_writing) && Instant::now() < deadline {
+        while std::fs::read_to_string(thread.path().join("stat")).is_ok_and(is_writing)
+            && Instant::now() < deadline
+        {
             std::thread::sleep(END_POLL);
         }
     }

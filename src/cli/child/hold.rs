@@ -1,0 +1,77 @@
+//! Holds a lock, a leadership or a lease while the user's command runs.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use bellwether_client::{Client, Error, Held, LockOptions};
+
+use crate::cli::child::{self, End, Job, Signals};
+use crate::cli::connect::endpoints;
+use crate::cli::ui::output;
+use crate::cli::{Exit, Failure};
+
+/// The flags that `lock` and `elect` share.
+#[derive(Debug, clap::Args)]
+pub struct HoldArgs {
+    /// How long to wait for others, such as 10s [default: without a limit]
+    #[arg(long, value_name = "TIME", value_parser = endpoints::duration)]
+    pub timeout: Option<Duration>,
+
+    /// If this process dies, the lock or leadership is released after this time
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
+    pub ttl: Duration,
+}
+
+impl HoldArgs {
+    pub fn options(&self) -> LockOptions {
+        LockOptions { ttl: self.ttl, wait: self.timeout }
+    }
+}
+
+/// Waits for a lock, and holds it while the command runs.
+pub async fn run(
+    client: &Client,
+    acquire: impl Future<Output = Result<Held, Error>>,
+    command: &[OsString],
+) -> Result<(), Failure> {
+    let mut signals = Signals::listen()?;
+    let held = signals.or_end(acquire).await.and_then(|held| held.map_err(not_acquired));
+    if held.is_err() {
+        // This process may still have a place in the queue.
+        client.settle().await;
+    }
+    let held = held?;
+    let env = vec![
+        ("BELLWETHER_FENCING_TOKEN", Some(held.fencing_token().to_string().into())),
+        ("BELLWETHER_LEASE", Some(held.lease().to_string().into())),
+    ];
+    let job = Job { command, env, input: None };
+    let end = child::run(job, &mut signals, held.lost(), held.ttl() / 5, || held.time_left()).await;
+    finish(end, held.release()).await
+}
+
+/// Releases the lease behind a command, and ends as the command did.
+pub async fn finish(
+    end: Result<End, Failure>,
+    release: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Failure> {
+    let released = release.await;
+    match end? {
+        End::Stopped(reason) => Err(Failure::from(reason).hint("the command was stopped")),
+        End::Exited(code) => {
+            if let Err(error) = released {
+                output::note(format_args!("warning: the lease ends by itself after its time: {error}"));
+            }
+            if code == 0 { Ok(()) } else { Err(Failure::passed(code)) }
+        }
+    }
+}
+
+fn not_acquired(error: Error) -> Failure {
+    match error {
+        Error::Conflict { message, .. } => {
+            Failure::new(Exit::Unknown, format!("not acquired in time: {message}"))
+        }
+        error => error.into(),
+    }
+}

@@ -1,0 +1,381 @@
+//! Runs the user's command beside a lock, a lease or a watch.
+//!
+//! The command gets its facts in its environment and on standard input. No shell interprets them. It gets the
+//! signals that this process gets, and its exit code becomes the exit code of this process.
+//!
+//! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
+//! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
+
+pub mod hold;
+mod signals;
+mod terminal;
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use bellwether_base::env::guard::Guard;
+use bellwether_client::Error;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group,
+    test_kill_process_group, waitid,
+};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+
+pub use self::signals::Signals;
+use self::terminal::Terminal;
+use crate::cli::Failure;
+use crate::cli::ui::output;
+
+/// The time between SIGTERM and SIGKILL for a command that holds no lease.
+const GRACE: Duration = Duration::from_secs(5);
+/// Even without its lease, a command gets a moment to take notice of SIGTERM.
+const LEAST_GRACE: Duration = Duration::from_millis(200);
+/// How often to look whether all processes of a stopped command have ended.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// A command with its arguments, and what it is told.
+pub struct Job<'a> {
+    pub command: &'a [OsString],
+    /// A variable without a value is removed, because it would be that of an outer command.
+    pub env: Vec<(&'static str, Option<OsString>)>,
+    /// Standard input. Otherwise the command has that of this process.
+    pub input: Option<Vec<u8>>,
+}
+
+/// The end of a command.
+pub enum End {
+    /// By itself, with this exit code.
+    Exited(u8),
+    /// Because it had to stop, for this reason.
+    Stopped(Error),
+}
+
+/// Runs a command to its end. When `stop` returns, the command gets SIGTERM, and whatever is left of it after
+/// `grace` gets SIGKILL. That comes sooner if its lease has less `time_left`, because another holder may begin then.
+pub async fn run(
+    job: Job<'_>,
+    signals: &mut Signals,
+    stop: impl Future<Output = Error>,
+    grace: Duration,
+    time_left: impl FnOnce() -> Duration,
+) -> Result<End, Failure> {
+    let terminal = Terminal::open();
+    if terminal.is_some() {
+        signals.add(&[Signal::TSTP, Signal::CHILD])?;
+    }
+    let mut running = Running::start(job, terminal, grace)?;
+
+    let mut stop = std::pin::pin!(stop);
+    let end = loop {
+        tokio::select! {
+            biased;
+            status = running.child.wait() => break Ok(status),
+            signal = signals.next() => running.hear(signal),
+            reason = &mut stop => break Err(reason),
+            // A lock that has ended during the pause shows first, so the command does not go on without it.
+            () = sleep(LOOK_AGAIN), if running.is_paused => running.resume(),
+        }
+    };
+
+    let end = match end {
+        Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
+        Err(reason) => {
+            running.end_all(grace.min(time_left().max(LEAST_GRACE))).await;
+            if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
+                terminal.restore_modes();
+            }
+            Ok(End::Stopped(reason))
+        }
+    };
+    if let Some(guard) = running.guard {
+        guard.dismiss();
+    }
+    end
+}
+
+/// Runs a command that holds no lease. It has failed also if a signal has interrupted it, whatever its exit code.
+pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
+    let program = job.command.first().map(|program| program.to_string_lossy()).unwrap_or_default();
+    let end = run(job, signals, std::future::pending(), GRACE, || GRACE).await?;
+    match (signals.end(), end) {
+        (Some(failure), _) => Err(failure),
+        (None, End::Exited(0)) => Ok(()),
+        (None, End::Exited(code)) => {
+            output::note(format_args!("{program} ended with exit code {code}"));
+            Err(Failure::passed(code))
+        }
+        (None, End::Stopped(error)) => Err(error.into()),
+    }
+}
+
+struct Running {
+    child: Child,
+    /// The id of the command's first process, and of its group.
+    group: Pid,
+    program: String,
+    guard: Option<Guard>,
+    terminal: Option<Terminal>,
+    /// The command gets the terminal whenever it continues.
+    needs_terminal: bool,
+    /// The command waits until this process continues it.
+    is_paused: bool,
+    /// The command was sent SIGTERM. Many programs take a second one as the order to skip their cleanup.
+    is_terminated: bool,
+    /// The command was sent any signal that asks it to end.
+    is_asked_to_end: bool,
+}
+
+impl Running {
+    fn start(job: Job<'_>, terminal: Option<Terminal>, grace: Duration) -> Result<Self, Failure> {
+        let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
+        let mut command = Command::new(program);
+        command.args(args).process_group(0);
+        for (name, value) in job.env {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        if job.input.is_some() {
+            command.stdin(Stdio::piped());
+        }
+
+        let program = program.to_string_lossy().into_owned();
+        let unguarded = |error: &io::Error| {
+            output::note(format_args!(
+                "warning: {program} goes on if this process is killed: cannot run /bin/sh: {error}"
+            ));
+        };
+        let mut guard = Guard::start(grace).inspect_err(unguarded).ok();
+        command.envs(guard.as_ref().map(Guard::variable));
+        let mut child = command.spawn().map_err(|error| {
+            guard.take().into_iter().for_each(Guard::dismiss);
+            Failure::usage(format!("cannot run {program}: {error}"))
+        })?;
+        let group =
+            child.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("nobody has waited for it yet");
+        if let Some(guard) = &mut guard {
+            guard.watch(group);
+        }
+
+        // Full-screen programs expect the foreground from the beginning.
+        let needs_terminal = job.input.is_none() && terminal.as_ref().is_some_and(Terminal::is_only_ours);
+        if let (Some(mut stdin), Some(input)) = (child.stdin.take(), job.input) {
+            // A command may end without reading its input.
+            tokio::spawn(async move { drop(stdin.write_all(&input).await) });
+        }
+        let mut running = Self {
+            child,
+            group,
+            program,
+            guard,
+            terminal,
+            needs_terminal,
+            is_paused: false,
+            is_terminated: false,
+            is_asked_to_end: false,
+        };
+        if needs_terminal {
+            running.resume();
+        }
+        Ok(running)
+    }
+
+    /// Acts on a signal to this process.
+    fn hear(&mut self, signal: Signal) {
+        match signal {
+            Signal::CHILD => self.look_at_pause(),
+            // The lease is not renewed while this process is suspended, so the command must pause, too.
+            Signal::TSTP => {
+                self.signal(signal);
+                self.take_terminal();
+                terminal::suspend();
+                self.is_paused = true;
+            }
+            Signal::USR1 | Signal::USR2 => self.signal(signal),
+            _ => self.ask_to_end(signal),
+        }
+    }
+
+    /// Finds out whether the terminal has paused the command, and why.
+    fn look_at_pause(&mut self) {
+        let status = waitid(WaitId::Pid(self.group), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+        let cause = status.ok().flatten().and_then(|status| status.stopping_signal());
+        let (Some(cause), Some(terminal)) = (cause.and_then(Signal::from_named_raw), &mut self.terminal)
+        else {
+            return;
+        };
+
+        // Whatever the terminal does to the command, it would have done to the whole job of the shell.
+        if matches!(cause, Signal::TTIN | Signal::TTOU) {
+            self.needs_terminal = true;
+            if terminal.lend(self.group) {
+                return self.resume();
+            }
+            let _ = kill_current_process_group(cause);
+            self.is_paused = true;
+        } else if terminal.belongs_to(self.group) {
+            let _ = kill_current_process_group(Signal::TSTP);
+        }
+    }
+
+    fn resume(&mut self) {
+        if let (true, Some(terminal)) = (self.needs_terminal, &mut self.terminal) {
+            terminal.lend(self.group);
+        }
+        self.signal(Signal::CONT);
+        self.is_paused = false;
+    }
+
+    /// Returns whether the command had the terminal.
+    fn take_terminal(&self) -> bool {
+        self.terminal.as_ref().is_some_and(|terminal| terminal.take_back(self.group))
+    }
+
+    fn signal(&self, signal: Signal) {
+        // A failure means that the command has just ended.
+        let _ = kill_process_group(self.group, signal);
+    }
+
+    fn ask_to_end(&mut self, signal: Signal) {
+        self.signal(signal);
+        // A paused process gets a signal only after it continues.
+        self.signal(Signal::CONT);
+        self.is_terminated |= signal == Signal::TERM;
+        // Many daemons take SIGHUP as the order to reload.
+        self.is_asked_to_end |= signal != Signal::HUP;
+    }
+
+    /// Ends all processes of the command.
+    async fn end_all(&mut self, grace: Duration) {
+        if !self.is_terminated {
+            self.ask_to_end(Signal::TERM);
+        }
+        let mut groups = self.guard.as_ref().map(Guard::groups).unwrap_or_default();
+        groups.retain(|group| *group != self.group);
+        signal_all(&groups, Signal::TERM);
+        signal_all(&groups, Signal::CONT);
+        groups.push(self.group);
+
+        let all_ended = async {
+            // An error means that the process is gone.
+            let _ = self.child.wait().await;
+            while groups.iter().any(|group| test_kill_process_group(*group).is_ok()) {
+                sleep(LOOK_AGAIN).await;
+            }
+        };
+        if timeout(grace, all_ended).await.is_err() {
+            signal_all(&groups, Signal::KILL);
+            let _ = self.child.wait().await;
+        }
+    }
+
+    /// Cleans up after the command's first process, and returns its exit code.
+    async fn after_exit(&mut self, status: io::Result<ExitStatus>, grace: Duration) -> Result<u8, Failure> {
+        let had_terminal = self.take_terminal();
+        let status = status.map_err(|error| Failure::error(format!("{} is lost: {error}", self.program)))?;
+        let own_code = || status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX);
+        let code = status.signal().map_or_else(own_code, signals::exit_code);
+        // A script that traps Ctrl-C exits with the code that the signal would have given it.
+        let is_interrupted = had_terminal && code == signals::exit_code(Signal::INT.as_raw());
+        if status.signal().is_none() && !self.is_asked_to_end && !is_interrupted {
+            return Ok(code);
+        }
+
+        // A script that was told to end leaves its children behind, and they must not outlive the lock.
+        self.end_all(grace).await;
+        if let (true, Some(terminal)) = (had_terminal, &self.terminal) {
+            terminal.restore_modes();
+        }
+        // Ctrl-C has reached only the command, but is also meant for a script around this process.
+        if is_interrupted {
+            let _ = kill_current_process_group(Signal::INT);
+        }
+        Ok(code)
+    }
+}
+
+fn signal_all(groups: &[Pid], signal: Signal) {
+    for group in groups {
+        // A failure means that the group has just ended.
+        let _ = kill_process_group(*group, signal);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::io::AsyncReadExt;
+    use tokio::net::unix::pipe::OpenOptions;
+
+    use super::*;
+
+    fn shell(script: &str) -> Vec<OsString> {
+        ["/bin/sh", "-c", script].map(OsString::from).to_vec()
+    }
+
+    async fn end(script: &str, stop: impl Future<Output = Error>, grace: Duration) -> End {
+        let job = Job {
+            command: &shell(script),
+            env: vec![("WORD", Some("a b;c".into()))],
+            input: Some(b"input\n".to_vec()),
+        };
+        run(job, &mut Signals::listen().expect("signals"), stop, grace, || grace).await.expect("a shell")
+    }
+
+    #[tokio::test]
+    async fn a_command_has_its_facts_and_gives_its_exit_code() {
+        let code = async |script| match end(script, pending(), Duration::ZERO).await {
+            End::Exited(code) => code,
+            End::Stopped(error) => panic!("{error}"),
+        };
+        assert_eq!(code("read line && [ \"$line\" = input ] && [ \"$WORD\" = 'a b;c' ] && exit 7").await, 7);
+        assert_eq!(code("kill -TERM $$").await, 143);
+    }
+
+    /// The shell ends at once, but the process that it has started ignores SIGTERM.
+    #[tokio::test]
+    async fn all_processes_of_a_stopped_command_end() {
+        leaves_nothing_behind("(trap '' TERM; echo on; exec sleep 600)").await;
+    }
+
+    /// `timeout` makes a process group of its own.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn processes_in_another_group_end_too() {
+        leaves_nothing_behind("timeout 600 sh -c 'echo on; exec sleep 600'").await;
+    }
+
+    async fn leaves_nothing_behind(child: &str) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pipe = dir.path().join("pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+        let mut output = OpenOptions::new().open_receiver(&pipe).expect("the pipe opens");
+        let started = async {
+            // Before the process has opened the pipe, a read finds its end.
+            while !matches!(output.read(&mut [0; 8]).await, Ok(read) if read > 0) {
+                sleep(LOOK_AGAIN).await;
+            }
+            Error::Lost { why: String::new() }
+        };
+        let script = format!("{child} > '{}' & wait", pipe.display());
+        let stopped = end(&script, started, Duration::from_millis(300)).await;
+        assert!(matches!(stopped, End::Stopped(_)));
+        let ended = tokio::time::timeout(Duration::from_secs(30), output.read(&mut [0; 8])).await;
+        assert!(matches!(ended, Ok(Ok(0))), "the pipe is still open: {ended:?}");
+    }
+
+    #[tokio::test]
+    async fn sigterm_is_enough_for_most_commands() {
+        let stopped =
+            end("exec sleep 600", ready(Error::Lost { why: String::new() }), Duration::from_secs(60));
+        let stopped = tokio::time::timeout(Duration::from_secs(30), stopped).await;
+        assert!(matches!(stopped, Ok(End::Stopped(_))));
+    }
+}

@@ -1,0 +1,122 @@
+//! `bellwether del`: deletes a key, or all keys with a prefix. The exit code is 3 if a single key did not exist.
+
+use std::io::{self, IsTerminal};
+
+use bellwether_client::{Client, Deleted, KeyRange, ReadOptions};
+use serde_json::json;
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
+use crate::cli::connect::ranges;
+use crate::cli::ui::{complete, input, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether del config/color               delete a key
+  bellwether del --prefix config/           delete all keys below config/";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Del {
+    /// The key. It may contain any text, including `/`
+    #[arg(add = complete::keys())]
+    key: String,
+
+    /// Delete all keys that begin with KEY. On a terminal, the command shows their number and asks first
+    #[arg(long, conflicts_with = "if_match")]
+    prefix: bool,
+
+    /// Delete without a question
+    #[arg(long, short)]
+    yes: bool,
+
+    /// Delete every key of the store: --prefix '' --all
+    #[arg(long, requires = "prefix")]
+    all: bool,
+
+    #[command(flatten)]
+    write: WriteArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Del {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        if self.prefix {
+            return self.delete_range(&client, &self.range()?);
+        }
+        let options = self.write.options();
+        let written = endpoints::request(Call::Write, client.delete(&self.key, &options))?;
+        let written = written.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        output::written(&written, &self.key, self.write.json)
+    }
+
+    /// An empty prefix means every key. It needs a second flag, because it may come from a variable that a script
+    /// has forgotten to set.
+    fn range(&self) -> Result<KeyRange, Failure> {
+        match (self.key.is_empty(), self.all) {
+            (false, false) => Ok(KeyRange::prefix(&self.key)),
+            (true, true) => Ok(KeyRange::All),
+            (true, false) => {
+                Err(Failure::usage("the prefix is empty").hint("to delete every key of the store, add --all"))
+            }
+            (false, true) => Err(Failure::usage("--all deletes every key, whatever its prefix")
+                .hint("to delete every key of the store, write --prefix '' --all")),
+        }
+    }
+
+    fn delete_range(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
+        let options = self.write.options();
+        let deleted = endpoints::run_to_the_end(async {
+            if !self.yes && io::stdin().is_terminal() {
+                endpoints::until_signal(Call::Read, confirm(client, range)).await?;
+            }
+            let delete = async { Ok(client.delete_range(range, &options).await?) };
+            endpoints::until_signal(Call::Write, delete).await
+        })?;
+        output::done(shown(&deleted, self.write.json))
+    }
+}
+
+/// Shows the number of keys, and fails unless the user agrees.
+async fn confirm(client: &Client, range: &KeyRange) -> Result<(), Failure> {
+    let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+    let keys = ranges::count(client, range, &options).await?;
+    if keys == 0 || input::agrees(&format!("Delete {}?", output::keys(keys))).await? {
+        return Ok(());
+    }
+    Err(Failure::error("nothing was deleted"))
+}
+
+fn shown(deleted: &Deleted, json: bool) -> String {
+    let keys = output::keys(deleted.deleted);
+    match (json, deleted.revision) {
+        (true, revision) => json!({ "deleted": deleted.deleted, "revision": revision }).to_string(),
+        (false, Some(revision)) => format!("ok revision {revision}, {keys} deleted"),
+        (false, None) => format!("ok, {keys} deleted"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Exit;
+
+    fn range(arguments: &[&str]) -> Result<KeyRange, Exit> {
+        let del: Del = crate::cli::parse(arguments).expect("parses");
+        del.range().map_err(|failure| failure.exit())
+    }
+
+    #[test]
+    fn every_key_needs_two_flags() {
+        assert_eq!(range(&["--prefix", "config/"]), Ok(KeyRange::prefix("config/")));
+        assert_eq!(range(&["--prefix", ""]), Err(Exit::Usage));
+        assert_eq!(range(&["--prefix", "", "--all"]), Ok(KeyRange::All));
+        assert_eq!(range(&["--prefix", "config/", "--all"]), Err(Exit::Usage));
+        for bad in [&["--all", "a"][..], &["--prefix", "a", "--if-match", "7"]] {
+            assert!(crate::cli::parse::<Del>(bad).is_err(), "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Pages of `docs/` that are generated from the code, so that they always match it.
+
+use std::time::Duration;
+
+use clap::{Args, Command, ValueEnum};
+
+use crate::cli::Failure;
+use crate::cli::ui::output;
+use bellwether_api::terms::{Life, Limit, Right, Terms};
+use bellwether_http::routes::HTTP;
+use bellwether_node::config::Settings;
+use bellwether_server::routes::CALLS;
+
+const MIB: u32 = 1 << 20;
+const MS_PER_SECOND: u32 = 1000;
+
+#[derive(Debug, Args)]
+pub struct Docs {
+    // The first version had only this page, and no argument.
+    #[arg(default_value = "configuration")]
+    page: Page,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Page {
+    Configuration,
+    Surfaces,
+    /// The table in docs/reference/etcd-compatibility.md
+    EtcdFlags,
+}
+
+impl Docs {
+    pub fn run(self) -> Result<(), Failure> {
+        output::print(self.page.text())
+    }
+}
+
+impl Page {
+    /// The text of the page, as it must be in the repository.
+    fn text(self) -> String {
+        match self {
+            Page::Configuration => configuration(),
+            Page::Surfaces => surfaces(),
+            Page::EtcdFlags => bellwether_etcd::flags::table::markdown(),
+        }
+    }
+}
+
+const CONFIGURATION: &str = "\
+# Configuration
+
+`bellwether serve` reads each setting from three places, in this order of precedence:
+
+1. A flag: `--heartbeat-ms 100`. A boolean flag alone, such as `--autopilot`, means `true`.
+2. An environment variable: `BELLWETHER_HEARTBEAT_MS=100`. An empty variable counts as unset. `NODE_ID`,
+   `PORT`, `PEERS`, `DATA_DIR`, `LISTEN` and `ADVERTISE_URL` also work without the prefix.
+3. The TOML file of `--config`: `heartbeat_ms = 100`. `peers` may be a list.
+
+All three override the `BELLWETHER_DEFAULT_` variables of the container image and the systemd unit.
+
+If settings are invalid, the node lists each with its fix and exits with code 2. Unknown `BELLWETHER_`
+variables are invalid, too.
+
+<!-- Written by `bellwether docs configuration`; a test compares it with the code. -->
+";
+
+/// The sections of the page, most used first. A setting belongs to the first section that has a part of its
+/// flag, and otherwise to [`OTHER_SETTINGS`].
+const SECTIONS: [(&str, &[&str]); 7] = [
+    ("Cluster", &["config", "node-id", "peers", "join", "data-dir", "secret", "autopilot", "learner"]),
+    ("Network", &["port", "listen", "advertise", "cors"]),
+    ("TLS", &["tls", "cert", "key-file", "ca-file", "crl", "cipher"]),
+    ("Authentication", &["auth", "login"]),
+    ("Elections and replication", &["election", "heartbeat", "--ack", "hash-check"]),
+    ("Disk and history", &["segment", "entries", "log-max", "min-free", "quota", "history"]),
+    ("Limits", &["--max", "timeout", "threads", "cache", "watch"]),
+];
+const OTHER_SETTINGS: &str = "Logging and experiments";
+
+const SURFACES: &str = "\
+# Routes
+
+One port serves all of these. Other paths get status 404, and other gRPC calls `UNIMPLEMENTED`.
+
+- **Access** applies while authentication is on. *read* and *write* need a login, and the user's
+  [permissions](../guides/security.md#permissions) for the keys. *root* needs that role, and *member* another node.
+- **Duration**: a *bounded* request ends with its response or timeout. A *transfer* lasts while data moves, and an
+  *open* call until the client ends it or the node stops. Both end if the client reads nothing for 60 s.
+- **Limit**: *requests* is `MAX_INFLIGHT_REQUESTS`. *streams* is 16,384 streams, downloads and waiting calls per
+  node. A `KV/Range` response above 1 MiB is a transfer and counts as a stream.
+
+<!-- Written by `bellwether docs surfaces`; a test compares it with the code. -->
+";
+
+fn surfaces() -> String {
+    let mut page = SURFACES.to_owned();
+    page += "\n## Plain HTTP\n\n";
+    page += "See the [HTTP API](http-api.md), and [fault injection](fault-injection.md) for `/v1/lab`.\n\n";
+    page += "| request | purpose | parameters | access | duration | limit |\n|---|---|---|---|---|---|\n";
+    for http in HTTP {
+        let query: Vec<_> = http.query.iter().map(|param| format!("`{}`", param.name)).collect();
+        let Terms { about, .. } = http.terms;
+        let about = format!("{about} | {}", query.join(" "));
+        page += &surface_row(&format!("`{} {}`", http.method, http.path), &about, &http.terms);
+    }
+    page += "\n## gRPC\n\n";
+    page += "Calls with a path under JSON also accept JSON: send it there with `POST`.\n\n";
+    page += "| call | purpose | JSON | access | duration | limit |\n|---|---|---|---|---|---|\n";
+    for call in CALLS {
+        let paths: Vec<_> = call.json.iter().map(|path| format!("`{path}`")).collect();
+        let about = format!("{} | {}", call.terms.about, paths.join(" "));
+        page += &surface_row(&format!("`{}`", call.name), &about, &call.terms);
+    }
+    page
+}
+
+fn surface_row(name: &str, about: &str, terms: &Terms) -> String {
+    let right = match terms.right {
+        Right::None => "none",
+        Right::Read => "read",
+        Right::Write => "write",
+        Right::Root => "root",
+        Right::RootToChange => "read, or root to change",
+        Right::Member => "member",
+    };
+    let lasts = match terms.life {
+        Life::Bounded => "bounded",
+        Life::Transfer => "transfer",
+        Life::Client => "open",
+    };
+    let limit = match terms.limit {
+        Limit::None => "none",
+        Limit::Requests => "requests",
+        Limit::LongCalls => "streams",
+    };
+    format!("| {name} | {about} | {right} | {lasts} | {limit} |\n")
+}
+
+fn configuration() -> String {
+    let command = Settings::augment_args(Command::new("serve"));
+    let mut page = CONFIGURATION.to_owned();
+    for title in SECTIONS.iter().map(|(title, _)| *title).chain([OTHER_SETTINGS]) {
+        page.extend(["\n## ", title, "\n\n| setting | flag | default | meaning |\n|---|---|---|---|\n"]);
+        page.extend(
+            command.get_arguments().filter(|arg| !arg.is_hide_set() && section(arg) == title).map(row),
+        );
+    }
+    page
+}
+
+fn section(arg: &clap::Arg) -> &'static str {
+    let flag = format!("--{}", arg.get_long().unwrap_or_default());
+    let found = SECTIONS.iter().find(|(_, parts)| parts.iter().any(|part| flag.contains(part)));
+    found.map_or(OTHER_SETTINGS, |(title, _)| title)
+}
+
+fn row(arg: &clap::Arg) -> String {
+    let flag = arg.get_long().unwrap_or_default();
+    let name = flag.replace('-', "_").to_uppercase();
+    let default: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
+    let default = default.join(",");
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    // The help text names a default that depends on another setting, in the same form as clap.
+    let (help, default) = match help.split_once(" [default: ") {
+        Some((help, default)) => (help.to_owned(), default.trim_end_matches(']').to_owned()),
+        None => (help, default),
+    };
+    let default = match in_larger_unit(&name, &default) {
+        Some(larger) => format!("`{default}` ({larger})"),
+        None if default.is_empty() => "none".to_owned(),
+        None => format!("`{default}`"),
+    };
+    format!("| `{name}` | `--{flag}` | {default} | {help}{} |\n", choices(arg))
+}
+
+/// The unit of a number is the end of the setting's name. For example, 67108864 bytes are 64 MiB.
+fn in_larger_unit(name: &str, default: &str) -> Option<String> {
+    let number: u32 = default.parse().ok()?;
+    if name.ends_with("_BYTES") && number >= MIB {
+        Some(format!("{} MiB", f64::from(number) / f64::from(MIB)))
+    } else if name.ends_with("_MS") && number >= MS_PER_SECOND {
+        Some(humantime::format_duration(Duration::from_millis(number.into())).to_string())
+    } else {
+        None
+    }
+}
+
+fn choices(arg: &clap::Arg) -> String {
+    let values = arg.get_possible_values();
+    // Only switches have hidden values: other words for `true` and `false`, such as `yes`.
+    if values.iter().any(clap::builder::PossibleValue::is_hide_set) {
+        return String::new();
+    }
+    let describe = |value: &clap::builder::PossibleValue| {
+        let help = value.get_help().map(|help| format!(": {}", help.to_string().replace('\n', " ")));
+        format!("<br>`{}`{}", value.get_name(), help.unwrap_or_default())
+    };
+    values.iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_pages_in_the_repository_are_up_to_date() {
+        for page in Page::value_variants() {
+            let name = page.to_possible_value().expect("none is skipped").get_name().to_owned();
+            let is_part = matches!(page, Page::EtcdFlags);
+            let file = match page {
+                Page::Configuration => "configuration",
+                Page::Surfaces => "routes",
+                Page::EtcdFlags => "etcd-compatibility",
+            };
+            let path = format!("{}/docs/reference/{file}.md", env!("CARGO_MANIFEST_DIR"));
+            let (text, expected) = (std::fs::read_to_string(path).unwrap_or_default(), page.text());
+            let is_current = if is_part { text.contains(&expected) } else { text == expected };
+            assert!(is_current, "docs/reference/{file}.md needs the output of: cargo run -- docs {name}");
+        }
+    }
+
+    /// Other pages name settings, and some defaults, as in `HEARTBEAT_MS` (50).
+    #[test]
+    fn other_pages_name_settings_that_exist_and_their_defaults() {
+        let table = configuration();
+        let rows = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+        let defaults = rows.map(|(name, rest)| (name, rest.split(" | ").nth(1).unwrap_or_default()));
+        let defaults: BTreeMap<&str, &str> = defaults.collect();
+        let is_setting = |code: &str| {
+            let is_name = code.contains('_') && code.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+            is_name && !code.starts_with("BELLWETHER_") && !code.starts_with("ETCD_")
+        };
+        for page in [
+            "troubleshooting",
+            "guides/deployment",
+            "guides/migrating-from-etcd",
+            "guides/operations",
+            "guides/recovery",
+            "guides/security",
+            "internals/elections",
+            "reference/etcd-compatibility",
+            "reference/guarantees",
+            "reference/http-api",
+        ] {
+            let path = format!("{}/docs/{page}.md", env!("CARGO_MANIFEST_DIR"));
+            let text = std::fs::read_to_string(path).expect("a page of the repository");
+            // Every second part is between backquotes.
+            let parts: Vec<&str> = text.split('`').skip(1).collect();
+            for (name, after) in parts.iter().zip(&parts[1..]).step_by(2).filter(|(code, _)| is_setting(code))
+            {
+                let default =
+                    defaults.get(name).unwrap_or_else(|| panic!("{page}.md: {name} is not a setting"));
+                let said = after.strip_prefix(" (").and_then(|rest| Some(rest.split_once(')')?.0));
+                let number = said.filter(|said| said.starts_with(|c: char| c.is_ascii_digit()));
+                assert!(default.contains(number.unwrap_or_default()), "{page}.md: {name} is {default}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_setting_has_a_variable_and_a_flag() {
+        let command = Settings::augment_args(Command::new("serve"));
+        for arg in command.get_arguments() {
+            let variable =
+                arg.get_long().map(|flag| format!("BELLWETHER_{}", flag.replace('-', "_").to_uppercase()));
+            assert_eq!(arg.get_env().and_then(|name| name.to_str()), variable.as_deref(), "{}", arg.get_id());
+            assert!(arg.get_help().is_some(), "{}", arg.get_id());
+        }
+    }
+}

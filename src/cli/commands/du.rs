@@ -1,0 +1,55 @@
+//! `bellwether du`: shows which keys fill the store.
+
+use http::Method;
+use serde::Deserialize;
+
+use bellwether_client::encode_key;
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::output;
+
+#[derive(Debug, clap::Args)]
+pub struct Du {
+    /// Show only keys with this prefix, such as app/
+    #[arg(default_value = "")]
+    prefix: String,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Deserialize)]
+struct Usage {
+    keys: u64,
+    bytes: u64,
+    parts: Vec<Part>,
+}
+
+#[derive(Deserialize)]
+struct Part {
+    prefix: String,
+    keys: u64,
+    bytes: u64,
+}
+
+impl Du {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let path = match self.prefix.as_str() {
+            "" => "/v1/usage".to_owned(),
+            prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
+        };
+        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
+        let usage: Usage = serde_json::from_slice(&body).map_err(Failure::error)?;
+        let line = |name: &str, keys: u64, bytes: u64| {
+            [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
+        };
+        let parts = usage.parts.iter().map(|part| {
+            let name = if part.prefix == self.prefix { "(other keys)" } else { &part.prefix };
+            line(name, part.keys, part.bytes)
+        });
+        let total = line("total", usage.keys, usage.bytes);
+        output::print(output::table(["BYTES", "KEYS", "PREFIX"], parts.chain([total])))
+    }
+}

@@ -1,0 +1,83 @@
+//! `bellwether elect`: runs a command while this process leads an election.
+
+use std::ffi::OsString;
+
+use bellwether_client::{Leader, Value};
+use serde_json::json;
+
+use crate::cli::child::hold::{self, HoldArgs};
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::output::{self, Format, FormatArgs};
+use crate::cli::{Exit, Failure};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether elect scheduler -- ./scheduler     run the scheduler on one machine at a time
+  bellwether elect scheduler                    show the machine that leads
+
+The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. The exit code is \
+that of the command. If the leadership is lost, the command gets SIGTERM, and after a fifth of --ttl \
+SIGKILL, and the exit code is 1.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Elect {
+    /// The name of the election. `etcdctl elect elections/NAME` takes part in the same one
+    name: String,
+
+    /// The text that others see while this process leads [default: the name of this machine]
+    #[arg(long, value_name = "TEXT")]
+    value: Option<String>,
+
+    #[command(flatten)]
+    hold: HoldArgs,
+
+    /// The command and its arguments. Without a command, shows the leader
+    #[arg(last = true)]
+    command: Vec<OsString>,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Elect {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        if self.command.is_empty() {
+            let leader = endpoints::request(Call::Read, client.leader(&self.name))?;
+            let leader = leader
+                .ok_or_else(|| Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)))?;
+            return show(&self.name, &leader, self.format.format());
+        }
+        let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let value = Value::string(&self.value.unwrap_or_else(machine));
+        let options = self.hold.options();
+        endpoints::run_to_the_end(hold::run(
+            &client,
+            client.elect(&self.name, value, &options),
+            &self.command,
+        ))
+    }
+}
+
+fn show(name: &str, leader: &Leader, format: Format) -> Result<(), Failure> {
+    match format {
+        // Built by hand, so that the value keeps every digit as it was stored.
+        Format::Json | Format::Jsonl => output::data(format!(
+            "{{\"name\":{},{},\"fencingToken\":{},\"revision\":{}}}",
+            json!(name),
+            leader.value.to_fields(),
+            leader.fencing_token,
+            leader.revision
+        )),
+        Format::Raw => output::data(leader.value.plain()),
+        Format::Table => {
+            let value = String::from_utf8_lossy(&leader.value.plain()).into_owned();
+            let token = leader.fencing_token;
+            output::line(format_args!("{} leads, fencing token {token}", output::cell(&value)))
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! `bellwether export`: writes keys to a file, or prints them.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bellwether_client::{Client, Key, KeyRange, ReadOptions};
+use bytes::Bytes;
+use indicatif::ProgressBar;
+
+use crate::cli::connect::at::AtArgs;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
+use crate::cli::ui::output;
+use crate::cli::ui::output::shell;
+use crate::cli::ui::target::Target;
+use crate::cli::{Failure, cannot};
+
+/// The time for one page. A node may have to read it from a slow disk.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether export config/ --format yaml       print all keys below config/
+  bellwether export --file keys.jsonl           save all keys, exactly as they are
+  bellwether export app/ --format docker-env    print variables for `docker run --env-file`
+
+All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
+would not restore a name or a value. Leases are left out, so a key that had one stays forever after an import. \
+`bellwether snapshot save` saves everything, also the history.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Export {
+    /// Export only keys that begin with this, such as config/. Their names in the file leave it out
+    #[arg(default_value = "")]
+    prefix: String,
+
+    /// Write to this file instead of standard output
+    #[arg(long)]
+    file: Option<PathBuf>,
+
+    /// The format [default: by the end of the file's name, otherwise json]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    format: Option<FileFormat>,
+
+    /// Write each key with its prefix
+    #[arg(long)]
+    full_keys: bool,
+
+    /// Write one field for each key in JSON and YAML, instead of nested objects
+    #[arg(long)]
+    flat: bool,
+
+    #[command(flatten)]
+    at: AtArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Export {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        endpoints::run(Call::Read, self.export(&client))
+    }
+
+    fn format(&self) -> FileFormat {
+        let by_name = || self.file.as_deref().map_or(FileFormat::Json, FileFormat::of);
+        self.format.unwrap_or_else(by_name)
+    }
+
+    async fn export(&self, client: &Client) -> Result<(), Failure> {
+        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let options = self.at.apply(client, options).await?;
+        let mut pages = client.pages(&KeyRange::prefix(&self.prefix), &options).with_rows(PAGE_ROWS);
+        let mut out = Out::open(self.file.as_deref())?;
+        let (mut writer, mut text) = (Writer::new(self.format(), self.flat), String::new());
+        let mut losses = Losses::new(self.format(), self.flat);
+        let (mut count, mut leases, mut revision, mut bar) = (0, 0, 0, None);
+        while let Some(page) = pages.next().await? {
+            let bar = bar.get_or_insert_with(|| out.progress(page.count as u64));
+            for entry in &page.entries {
+                let name = self.name(&entry.key);
+                writer.add(&name, &entry.value, &mut text)?;
+                losses.check(&entry.key, &name, &entry.value);
+                leases += u64::from(entry.lease.is_some());
+            }
+            // Another format may fail at a later key, and half an object is of no use on standard output.
+            if self.format() == FileFormat::Jsonl || out.is_file() {
+                out.write(&mut text)?;
+            }
+            bar.inc(page.entries.len() as u64);
+            (count, revision) = (count + page.entries.len(), page.revision);
+        }
+        writer.end(&mut text);
+        out.write(&mut text)?;
+        if let Some(bar) = bar {
+            bar.finish_and_clear();
+        }
+
+        losses.notes().iter().for_each(|loss| output::note(format_args!("note: {loss}")));
+        if leases > 0 {
+            output::note(format_args!("note: {leases} keys have a lease, which the export leaves out"));
+        }
+        if out.is_file() {
+            self.note_flags_of_import();
+        }
+        let goes_back = match self.left_out() {
+            "" => String::new(),
+            prefix => format!(", to import with {}", shell::flag("--prefix", prefix)),
+        };
+        out.finish(format_args!("{count} keys at revision {revision}{goes_back}"))
+    }
+
+    /// Names the flags without which an import would read the file in another way.
+    fn note_flags_of_import(&self) {
+        let format = self.format();
+        if self.file.as_deref().is_some_and(|file| FileFormat::of(file) != format) {
+            output::note(format_args!("note: an import of this file needs --format {}", format.name()));
+        }
+        if self.flat && matches!(format, FileFormat::Json | FileFormat::Yaml) {
+            output::note("note: an import of this file needs --flat");
+        }
+    }
+
+    /// The name of a key in the file.
+    fn name(&self, key: &Key) -> Key {
+        Key::from(Bytes::copy_from_slice(&key.as_bytes()[self.left_out().len()..]))
+    }
+
+    /// The part of the keys that their names leave out.
+    fn left_out(&self) -> &str {
+        if self.full_keys { "" } else { left_out(&self.prefix) }
+    }
+}
+
+/// The part of a prefix that names leave out. A prefix can end in the middle of a word: `co` stands for `config/a`,
+/// too, and that name stays whole.
+fn left_out(prefix: &str) -> &str {
+    if !prefix.ends_with(char::is_alphanumeric) {
+        return prefix;
+    }
+    &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)]
+}
+
+/// The place of an export.
+struct Out<'a>(Option<(Target, &'a Path)>);
+
+impl<'a> Out<'a> {
+    fn open(file: Option<&'a Path>) -> Result<Self, Failure> {
+        let open = |path: &'a Path| -> Result<_, Failure> {
+            Ok((Target::open(path).map_err(cannot("write to", path))?, path))
+        };
+        Ok(Self(file.filter(|path| *path != Path::new("-")).map(open).transpose()?))
+    }
+
+    fn is_file(&self) -> bool {
+        self.0.as_ref().is_some_and(|(target, _)| target.is_file())
+    }
+
+    /// On a terminal that shows the keys, a bar would be in the way.
+    fn progress(&self, keys: u64) -> ProgressBar {
+        let is_free = self.0.is_some() || !io::stdout().is_terminal();
+        if is_free { output::progress(keys) } else { ProgressBar::hidden() }
+    }
+
+    fn write(&mut self, text: &mut String) -> Result<(), Failure> {
+        match &self.0 {
+            Some((target, path)) => {
+                target.file().write_all(text.as_bytes()).map_err(cannot("write to", path))?
+            }
+            None if text.is_empty() => {}
+            None => output::data(text.trim_end_matches('\n'))?,
+        }
+        text.clear();
+        Ok(())
+    }
+
+    fn finish(self, what: impl std::fmt::Display) -> Result<(), Failure> {
+        let Some((target, path)) = self.0 else { return Ok(()) };
+        let is_file = target.is_file();
+        target.finish().map_err(cannot("write to", path))?;
+        if is_file { output::done(format_args!("{}: {what}", path.display())) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_leave_out_whole_words() {
+        for (prefix, out) in
+            [("", ""), ("config/", "config/"), ("app.", "app."), ("conf", ""), ("a/b/c", "a/b/")]
+        {
+            assert_eq!(left_out(prefix), out);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! `bellwether get`: prints only the value on standard output, so that other programs can read it.
+
+use bellwether_client::{Client, Entry, KeyRange, KeyValue, Pages, ReadOptions, Value};
+
+use crate::cli::Failure;
+use crate::cli::connect::aside::Expiring;
+use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
+use crate::cli::formats::PAGE_ROWS;
+use crate::cli::ui::complete;
+use crate::cli::ui::output::{self, Format, FormatArgs, List};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether get config/ --prefix           print all keys below config/ with their values
+  bellwether get name --at '1 hour ago'     print an earlier value
+  name=$(bellwether get name --raw)         use a text in a script, without its quotes";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Get {
+    /// The key. It may contain any text, including `/`
+    #[arg(add = complete::keys())]
+    key: String,
+
+    /// Print all keys that begin with KEY, and their values
+    #[arg(long)]
+    prefix: bool,
+
+    /// Print the text of a JSON string without its quotes, and any other value byte for byte, without a newline
+    /// at the end
+    #[arg(long, conflicts_with_all = ["json", "output"])]
+    raw: bool,
+
+    #[command(flatten)]
+    read: ReadArgs,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Get {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let format = if self.raw { Format::Raw } else { self.format.format() };
+        endpoints::run(Call::Read, async {
+            let options = ReadOptions { raw: format == Format::Raw, ..self.read.options(&client).await? };
+            if self.prefix {
+                let pages = client.pages(&KeyRange::prefix(&self.key), &options).with_rows(PAGE_ROWS);
+                return print_all(&client, pages, format).await;
+            }
+            let entry =
+                client.get(&self.key, &options).await?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+            output::bytes(&shown(&self.key, &entry, format))?;
+            let mut expiring = Expiring::for_format(format);
+            expiring.add(&self.key, entry.lease);
+            expiring.note(&client).await;
+            Ok(())
+        })
+    }
+}
+
+async fn print_all(client: &Client, mut pages: Pages, format: Format) -> Result<(), Failure> {
+    let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
+    while let Some(page) = pages.next().await? {
+        list.add(page.entries.iter().map(|entry| item(entry, format)))?;
+        page.entries.iter().for_each(|entry| expiring.add(&entry.key, entry.lease));
+    }
+    expiring.note(client).await;
+    list.end()
+}
+
+/// One of several keys.
+fn item(entry: &KeyValue, format: Format) -> Vec<u8> {
+    match format {
+        Format::Table => output::key_value(entry).into_bytes(),
+        Format::Json | Format::Jsonl => entry.to_json().into_bytes(),
+        Format::Raw => plain(&entry.value),
+    }
+}
+
+/// The output for a single key.
+fn shown(key: &str, entry: &Entry, format: Format) -> Vec<u8> {
+    match format {
+        Format::Table => format!("{}\n", entry.value.to_json().0).into_bytes(),
+        Format::Json => format!("{}\n", as_json(key, entry)).into_bytes(),
+        Format::Jsonl => format!("{}\n", output::one_line(&as_json(key, entry))).into_bytes(),
+        Format::Raw => plain(&entry.value),
+    }
+}
+
+/// The text of a JSON string, and the stored bytes of any other value.
+fn plain(value: &Value) -> Vec<u8> {
+    let text = serde_json::from_slice::<String>(value.as_bytes());
+    text.map_or_else(|_| value.as_bytes().to_vec(), String::into_bytes)
+}
+
+/// The names are those of the HTTP API. `revision` is the key's revision, for `--if-match`. `modRevision` is
+/// the same number, for scripts that know it by this older name.
+fn as_json(key: &str, entry: &Entry) -> String {
+    let key = serde_json::Value::from(key);
+    let value = entry.value.to_fields();
+    let number = |n: Option<u64>| n.map_or("null".to_owned(), |n| n.to_string());
+    // Built by hand, so that the value keeps every digit as it was stored.
+    format!(
+        "{{\"key\":{key},{value},\"revision\":{0},\"storeRevision\":{1},\"modRevision\":{0}{2}}}",
+        number(entry.revision),
+        number(entry.store_revision),
+        entry.lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(value: Value, format: Format) -> String {
+        let entry =
+            Entry { value, revision: Some(2), mod_revision: Some(2), store_revision: None, lease: None };
+        String::from_utf8(shown("a\"b", &entry, format)).expect("text")
+    }
+
+    #[test]
+    fn values_are_printed_as_they_were_stored() {
+        let value = || Value::Json("1.00".to_owned());
+        let json =
+            "{\"key\":\"a\\\"b\",\"value\":1.00,\"revision\":2,\"storeRevision\":null,\"modRevision\":2}\n";
+        assert_eq!([text(value(), Format::Json), text(value(), Format::Jsonl)], [json, json]);
+        assert_eq!(text(value(), Format::Table), "1.00\n");
+        assert_eq!(text(Value::bytes("a"), Format::Table), "\"a\"\n", "written by a client of etcd");
+        let json = text(Value::bytes(&b"\x00\xff"[..]), Format::Json);
+        assert!(json.contains("\"value\":\"AP8=\",\"encoding\":\"base64\""), "{json}");
+        assert!(!text(Value::Json("[1,\n2]".to_owned()), Format::Jsonl).trim_end().contains('\n'));
+    }
+
+    #[test]
+    fn only_a_text_loses_its_quotes() {
+        for (stored, raw) in [("\"Al\\nice\"", "Al\nice"), (" 1.00 ", " 1.00 "), ("[\"a\"]", "[\"a\"]")] {
+            assert_eq!(plain(&Value::bytes(stored)), raw.as_bytes());
+        }
+        assert_eq!(plain(&Value::bytes(&b"\x00\xff"[..])), b"\x00\xff");
+    }
+}

@@ -1,0 +1,178 @@
+//! `bellwether history`: shows the versions of a key, and what each of them changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use bellwether_client::{KeyVersion, Value};
+use serde_json::value::RawValue;
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::complete;
+use crate::cli::ui::output::{self, Format, FormatArgs, List};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether history config/color           show the last 20 versions
+  bellwether history config --limit 1       show only the last change
+
+If the value is a JSON object, the table shows which fields were changed (a 1 → 2), added (+b 3) and \
+removed (-c). `bellwether get --revision` prints an old version, and `bellwether revert` brings it back.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct History {
+    /// The key
+    #[arg(add = complete::keys())]
+    key: String,
+
+    /// The number of versions, the newest first
+    #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+
+    /// Only versions before this revision
+    #[arg(long, value_name = "REVISION")]
+    before: Option<u64>,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl History {
+    pub fn run(self) -> Result<(), Failure> {
+        let (client, limit) = (self.endpoints.client()?, usize::from(self.limit));
+        // One version more than the table has, to show what the last line changed.
+        let read = client.history(&self.key, limit + 1, self.before);
+        let found = endpoints::request(Call::Read, read)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let shown = &found.versions[..limit.min(found.versions.len())];
+        let format = self.format.format();
+        if format != Format::Table {
+            let mut list = List::new(format);
+            list.add(shown.iter().filter_map(|version| item(version, format)))?;
+            return list.end();
+        }
+        output::print(table(&found.versions, limit))?;
+        if let Some(last) = shown.last().filter(|_| found.more || found.versions.len() > limit) {
+            output::note(format_args!("For older versions, add --before {}", last.revision));
+        }
+        Ok(())
+    }
+}
+
+fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
+    match format {
+        // A deletion has no value.
+        Format::Raw => version.value.as_ref().map(|value| value.plain().into_owned()),
+        _ => Some(as_json(version).into_bytes()),
+    }
+}
+
+/// The version as the HTTP API shows it, in one line.
+fn as_json(version: &KeyVersion) -> String {
+    let KeyVersion { revision, create_revision, version: number, .. } = version;
+    let time = version.time.map(|time| format!(",\"time\":\"{}\"", clock(time))).unwrap_or_default();
+    match &version.value {
+        None => format!("{{\"revision\":{revision}{time},\"deleted\":true}}"),
+        Some(value) => {
+            let value = output::one_line(&value.to_fields());
+            format!(
+                "{{\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}}}"
+            )
+        }
+    }
+}
+
+fn clock(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string()
+}
+
+/// Versions behind the limit are only compared with.
+fn table(versions: &[KeyVersion], limit: usize) -> String {
+    let line = |(index, version): (usize, &KeyVersion)| {
+        let time = version.time.map_or_else(|| "-".to_owned(), clock);
+        [version.revision.to_string(), time, change(version, versions.get(index + 1))]
+    };
+    output::table(["REVISION", "TIME", "CHANGE"], versions.iter().enumerate().take(limit).map(line))
+}
+
+/// The changed fields of an object, or else the new value.
+fn change(version: &KeyVersion, before: Option<&KeyVersion>) -> String {
+    let Some(value) = &version.value else { return "deleted".to_owned() };
+    let fields = before.and_then(|before| changed_fields(before.value.as_ref()?, value));
+    fields.unwrap_or_else(|| output::value_excerpt(value))
+}
+
+/// Returns `None` if one of the values is no object, or if all fields are the same.
+fn changed_fields(old: &Value, new: &Value) -> Option<String> {
+    let fields = |value: &Value| value.parse::<BTreeMap<String, Box<RawValue>>>().ok();
+    let (old, new) = (fields(old)?, fields(new)?);
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let short = |value: &RawValue| output::value_excerpt(&Value::Json(value.get().to_owned()));
+    let changes = names.into_iter().filter_map(|name| {
+        let shown = output::cell(name);
+        match (old.get(name), new.get(name)) {
+            (None, Some(new)) => Some(format!("+{shown} {}", short(new))),
+            (Some(_), None) => Some(format!("-{shown}")),
+            (Some(old), Some(new)) if old.get() != new.get() => {
+                Some(format!("{shown} {} → {}", short(old), short(new)))
+            }
+            _ => None,
+        }
+    });
+    Some(changes.collect::<Vec<_>>().join(", ")).filter(|changes| !changes.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn version(revision: u64, value: Option<&str>) -> KeyVersion {
+        KeyVersion {
+            revision,
+            time: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(revision)),
+            value: value.map(|json| Value::Json(json.to_owned())),
+            version: 2,
+            create_revision: 3,
+        }
+    }
+
+    #[test]
+    fn the_table_shows_what_each_version_changed() {
+        let versions = [
+            version(9, Some(r#"{"a":1,"c":{"x":1},"d":[]}"#)),
+            version(8, Some(r#"{"a":1, "b":2, "c":"x"}"#)),
+            version(7, Some(r#"{"a":1,"b":2,"c":"x"}"#)),
+            version(6, None),
+            version(5, Some("1.00")),
+        ];
+        let expected = "\
+REVISION  TIME                  CHANGE
+9         1970-01-01T00:00:09Z  -b, c \"x\" → {\"x\":1}, +d []
+8         1970-01-01T00:00:08Z  {\"a\":1, \"b\":2, \"c\":\"x\"}
+7         1970-01-01T00:00:07Z  {\"a\":1,\"b\":2,\"c\":\"x\"}
+6         1970-01-01T00:00:06Z  deleted
+";
+        assert_eq!(table(&versions, 4), expected);
+    }
+
+    #[test]
+    fn programs_get_each_version_in_a_line() {
+        let shown =
+            |value, format| item(&version(9, value), format).map(String::from_utf8).and_then(Result::ok);
+        assert_eq!(
+            shown(Some("[1,\n2]"), Format::Jsonl).as_deref(),
+            Some(
+                r#"{"revision":9,"time":"1970-01-01T00:00:09Z","value":[1, 2],"createRevision":3,"version":2}"#
+            )
+        );
+        let deleted = r#"{"revision":9,"time":"1970-01-01T00:00:09Z","deleted":true}"#;
+        assert_eq!(shown(None, Format::Json).as_deref(), Some(deleted));
+        assert_eq!(shown(Some("\"a\""), Format::Raw).as_deref(), Some("a"));
+        assert_eq!(shown(None, Format::Raw), None);
+    }
+}

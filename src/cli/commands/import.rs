@@ -1,0 +1,252 @@
+//! `bellwether import`: writes the keys of a file, or of a running etcd.
+
+mod etcd;
+mod source;
+mod writes;
+
+use std::iter;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bellwether_client::{Client, KeyRange, ReadOptions, WriteOptions};
+use futures::StreamExt;
+use indicatif::ProgressBar;
+
+use self::etcd::Copying;
+use self::source::{Names, Source};
+use self::writes::{Change, Tally, Writes};
+use crate::cli::child::Signals;
+use crate::cli::connect::context::Context;
+use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
+use crate::cli::formats::{Entry, FileFormat, PAGE_ROWS};
+use crate::cli::ui::output;
+use crate::cli::ui::output::shell;
+use crate::cli::{Exit, Failure};
+use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_api::limits::MAX_VALUE_BYTES;
+
+/// The batches that are on their way at once. Each has at most one value of the largest size, or several smaller
+/// ones.
+const BATCHES_AT_ONCE: usize = 8;
+/// The time in which a batch is written. It is longer than any election.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether import config.yaml --prefix config/ --dry-run    show what would change
+  bellwether import config.yaml --prefix config/ --delete     make config/ equal to the file
+  bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
+
+In JSON and YAML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file has complete names, without `/`. \
+A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
+an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
+it is, and the exit code is 4.
+
+A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
+cannot write as they are stay text, too: 0x1F, 0o17, 007, +1, .5, 1., .inf and .nan. A tag such as !!int 0x1F \
+converts them. Other tags than those of the core schema, and aliases, are refused. $NAME in a .env file is text.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Import {
+    /// The file. `-` is standard input. With --etcd, a prefix: only keys that begin with it are copied
+    #[arg(default_value = "-")]
+    file: PathBuf,
+
+    /// Copy the keys of a running etcd, with their leases, and follow its changes until Ctrl-C or SIGTERM.
+    /// Name its nodes, or a context that does. With nodes, --user, --cacert and the like are for both clusters
+    #[arg(long, value_name = "ENDPOINTS", group = "place", conflicts_with_all = ["format", "flat", "dry_run", "since"])]
+    etcd: Option<String>,
+
+    /// With --etcd: end as soon as everything is copied
+    #[arg(long, requires = "etcd")]
+    until_caught_up: bool,
+
+    /// Put this before each name in the file, such as config/
+    #[arg(long, group = "place")]
+    prefix: Option<String>,
+
+    /// The format of the file [default: by the end of its name, otherwise json]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    format: Option<FileFormat>,
+
+    /// Store the objects in a JSON or YAML file as values, instead of one key for each of their fields
+    #[arg(long)]
+    flat: bool,
+
+    /// Only show which keys would be added, changed and removed
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Remove the keys below --prefix that the file does not have. With --etcd: those that etcd does not have
+    #[arg(long, requires = "place")]
+    delete: bool,
+
+    /// Leave keys that were changed after this revision, such as that of an export
+    #[arg(long, value_name = "REVISION")]
+    since: Option<u64>,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Import {
+    pub fn run(self) -> Result<(), Failure> {
+        if let Some(etcd) = &self.etcd {
+            return endpoints::run_to_the_end(self.copy(etcd));
+        }
+        if self.prefix().ends_with(char::is_alphanumeric) {
+            let hint = format!("write {}", shell::flag("--prefix", &format!("{}/", self.prefix())));
+            return Err(Failure::usage("the prefix and the names would become one word").hint(hint));
+        }
+        let client = self.endpoints.client()?;
+        let format = self.format.unwrap_or_else(|| FileFormat::of(&self.file));
+        let source = Source::open(&self.file, format, self.flat, self.prefix())?;
+        let names = source.names()?;
+        if self.delete && names.count() == 0 {
+            let failure = Failure::usage("the file has no keys, so --delete would remove all");
+            return Err(failure.hint("`bellwether del --prefix` removes all keys with a prefix"));
+        }
+        let call = if self.dry_run { Call::Read } else { Call::Write };
+        let tally = endpoints::run(call, self.import(&client, &source, &names));
+        let tally = tally.map_err(|failure| self.incomplete(failure))?;
+        output::done(tally)?;
+        if tally.lost_ttls > 0 {
+            let (keys, removes) =
+                (output::keys(tally.lost_ttls), if self.dry_run { "would remove" } else { "has removed" });
+            output::note(format_args!("note: the import {removes} the time to live (TTL) of {keys}"));
+        }
+        match tally.conflicts {
+            0 => Ok(()),
+            _ => Err(Failure::new(Exit::PreconditionFailed, "some keys were changed by somebody else")
+                .hint("the other keys were imported; --dry-run shows the rest")),
+        }
+    }
+
+    async fn copy(&self, etcd: &str) -> Result<(), Failure> {
+        let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
+        let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
+        let signals = &mut Signals::ending()?;
+        let copying =
+            endpoints::until_end(signals, Call::Read, Copying::new(&from, &to, prefix, self.delete));
+        copying.await?.run(signals, self.until_caught_up).await
+    }
+
+    /// `etcd` is the name of a context, or a list of nodes.
+    fn source(&self, etcd: &str) -> Result<Access, Failure> {
+        if Context::names().iter().any(|name| name == etcd) {
+            return Identity { context: Some(etcd.to_owned()), ..Identity::default() }.access(None, "");
+        }
+        Identity { context: None, ..self.endpoints.identity.clone() }.access(Some(etcd), "")
+    }
+
+    fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    async fn import(&self, client: &Client, source: &Source, names: &Names) -> Result<Tally, Failure> {
+        let bar = if self.dry_run { ProgressBar::hidden() } else { output::progress(names.count() as u64) };
+        let options = WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() };
+        let writes = Writes { client, options, since: self.since, is_dry: self.dry_run, bar };
+        let (writes, mut tally) = (&writes, Tally::default());
+        let put = |batch: Result<_, Failure>| async move { writes.put(batch?).await };
+        // A dry run prints its lines in the order of the keys.
+        let at_once = if self.dry_run { 1 } else { BATCHES_AT_ONCE };
+        let mut written = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
+        while let Some(written) = written.next().await {
+            tally.add(written?);
+        }
+        if self.delete {
+            tally.add(self.delete_others(writes, names).await?);
+        }
+        writes.bar.finish_and_clear();
+        Ok(tally)
+    }
+
+    async fn delete_others(&self, writes: &Writes<'_>, names: &Names) -> Result<Tally, Failure> {
+        let range = KeyRange::prefix(self.prefix());
+        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
+        let mut tally = Tally::default();
+        while let Some(page) = pages.next().await? {
+            let mut others = page.entries.into_iter().filter_map(|entry| {
+                // Only clients of etcd can delete a key that is not text.
+                let key = entry.key.as_str().filter(|key| !names.contain(key))?.to_owned();
+                Some(Change { key, before: Some(entry), after: None })
+            });
+            loop {
+                let batch: Vec<Change> = others.by_ref().take(MAX_TXN_OPS).collect();
+                if batch.is_empty() {
+                    break;
+                }
+                tally.add(writes.make(batch).await?);
+            }
+        }
+        Ok(tally)
+    }
+
+    /// Says how to go on after an error that came in the middle.
+    fn incomplete(&self, failure: Failure) -> Failure {
+        if self.dry_run || matches!(failure.exit(), Exit::Usage | Exit::Authentication) {
+            return failure;
+        }
+        failure.hint("some keys may be written; the same command completes the import")
+    }
+}
+
+/// Parts of the file that fit into one transaction each.
+fn batches(
+    entries: impl Iterator<Item = Result<Entry, Failure>>,
+) -> impl Iterator<Item = Result<Vec<Entry>, Failure>> {
+    let mut entries = entries.peekable();
+    iter::from_fn(move || {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < MAX_TXN_OPS {
+            let fits = |next: &Result<Entry, Failure>| {
+                bytes += next.as_ref().map_or(0, size);
+                batch.is_empty() || bytes <= MAX_VALUE_BYTES
+            };
+            match entries.next_if(fits) {
+                Some(Ok(entry)) => batch.push(entry),
+                Some(Err(failure)) => return Some(Err(failure)),
+                None => break,
+            }
+        }
+        (!batch.is_empty()).then_some(Ok(batch))
+    })
+}
+
+/// The bytes that a key takes in a transaction, which names it in a condition and in an operation.
+fn size(entry: &Entry) -> usize {
+    /// The names of the fields, and a revision.
+    const FIELDS: usize = 100;
+    2 * entry.key.len() + entry.value.to_fields().len() + FIELDS
+}
+
+#[cfg(test)]
+mod tests {
+    use bellwether_client::Value;
+
+    use super::*;
+
+    #[test]
+    fn batches_have_as_many_keys_as_fit() {
+        let entry =
+            |bytes: usize| Entry { key: "a".into(), value: Value::string(&"x".repeat(bytes)), line: None };
+        let sizes = |entries: Vec<Entry>| -> Vec<usize> {
+            batches(entries.into_iter().map(Ok)).map(|batch| batch.expect("entries").len()).collect()
+        };
+        assert_eq!(sizes(vec![entry(1); MAX_TXN_OPS + 1]), [MAX_TXN_OPS, 1]);
+        let large = entry(MAX_VALUE_BYTES / 2);
+        assert_eq!(sizes(vec![large.clone(), entry(1), large.clone(), large, entry(1)]), [2, 1, 2]);
+        assert_eq!(sizes(vec![entry(MAX_VALUE_BYTES), entry(MAX_VALUE_BYTES)]), [1, 1]);
+        assert!(sizes(Vec::new()).is_empty());
+    }
+
+    #[test]
+    fn a_prefix_ends_with_a_separator() {
+        let import: Import = crate::cli::parse(&["a.json", "--prefix", "config"]).expect("parses");
+        let why = import.run().expect_err("joins two words").to_string();
+        assert!(why.contains("--prefix config/"), "{why}");
+    }
+}

@@ -1,0 +1,455 @@
+//! `bellwether import --etcd`: copies the keys of a running etcd, and then follows its changes.
+//!
+//! 1. All keys are read in pages, at one revision.
+//! 2. A watch from the next revision on brings every later change. The changes are written in their order.
+//!
+//! Leases keep their ids. Each copy is renewed here as long as etcd has the lease, because its owner still talks
+//! to etcd.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use bellwether_load::target::etcd::grpc::{Channel, Replies, Requests};
+use bellwether_load::target::etcd::{GRANT, KEEP_ALIVE, RANGE, REVOKE, TXN, WATCH};
+use bellwether_load::target::{Address, Driver};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use prost::Message;
+use tokio::time::MissedTickBehavior;
+
+use crate::cli::Failure;
+use crate::cli::child::Signals;
+use crate::cli::connect::endpoints::{Access, Call, until_end};
+use crate::cli::connect::grpc::addresses;
+use crate::cli::ui::output;
+use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_etcd_api::etcdserverpb::*;
+use bellwether_etcd_api::mvccpb::event::EventType;
+use bellwether_etcd_api::mvccpb::{Event, KeyValue};
+use bellwether_node::session::ops::KeyRange;
+
+const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
+
+/// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
+const FIRST_ROWS: i64 = 16;
+const MOST_ROWS: i64 = 5000;
+const PAGE_BYTES: i64 = 4 << 20;
+/// A transaction of several keys has at most this size. It is well below the limit of a request.
+const BATCH_BYTES: usize = 512 << 10;
+const BATCHES_AT_ONCE: usize = 8;
+/// How often a call is tried again after an error that may pass, such as a change of the leader.
+const RETRIES: u32 = 30;
+const PAUSE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The wait for the figure in the last line. A container engine kills the process 10 seconds after SIGTERM.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often etcd is asked whether all changes have arrived, and leases are renewed.
+const TICK: Duration = Duration::from_secs(1);
+/// The time between two lines that say how far the copy is behind.
+const TELL_EVERY: Duration = Duration::from_secs(10);
+
+/// The nodes of a cluster, and a connection to one of them.
+#[derive(Clone)]
+struct Cluster {
+    nodes: Vec<Address>,
+    channel: Channel,
+}
+
+impl Cluster {
+    async fn open(access: &Access) -> Result<Self, Failure> {
+        let nodes = addresses(access).await?;
+        let mut refused = None;
+        for node in &nodes {
+            match Channel::open(node, Driver::Runtime).await {
+                Ok(channel) => return Ok(Self { channel, nodes }),
+                Err(error) => refused = Some(format!("{error:#}")),
+            }
+        }
+        Err(Failure::error(refused.unwrap_or_else(|| "no nodes are named".to_owned())))
+    }
+
+    /// Connects to the next node after a pause. If that fails, the next call fails, and tries another one.
+    async fn try_next(&mut self) {
+        tokio::time::sleep(PAUSE).await;
+        self.nodes.rotate_left(1);
+        if let Some(node) = self.nodes.first()
+            && let Ok(channel) = Channel::open(node, Driver::Runtime).await
+        {
+            self.channel = channel;
+        }
+    }
+
+    async fn may_pass(&mut self, error: &anyhow::Error) -> bool {
+        error.to_string().starts_with("Unavailable") || !self.channel.lives().await
+    }
+
+    /// Every call here may be repeated: a copy that is written twice is the same.
+    async fn call<Q: Message, R: Message + Default>(
+        &mut self,
+        path: &'static str,
+        message: &Q,
+    ) -> Result<R, Failure> {
+        let mut why = "no answer in time".to_owned();
+        for _ in 0..RETRIES {
+            match tokio::time::timeout(ANSWER_TIMEOUT, self.channel.call(path, message)).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(error)) if self.may_pass(&error).await => why = error.to_string(),
+                Ok(Err(error)) => return Err(Failure::error(error)),
+                Err(_) => {}
+            }
+            self.try_next().await;
+        }
+        Err(Failure::error(why))
+    }
+}
+
+/// A lease that was copied.
+struct CopiedLease {
+    ttl: Duration,
+    renewed: Instant,
+}
+
+pub struct Copying {
+    from: Cluster,
+    to: Cluster,
+    /// The first key, and the key after the last one.
+    range: (Bytes, Bytes),
+    /// Removes the keys of the range that etcd does not have.
+    deletes: bool,
+    leases: BTreeMap<i64, CopiedLease>,
+}
+
+impl Copying {
+    pub async fn new(from: &Access, to: &Access, prefix: &str, deletes: bool) -> Result<Self, Failure> {
+        let everything = || Bytes::from_static(&[0]);
+        let end = KeyRange::end_of_prefix(prefix.as_bytes()).unwrap_or_else(everything);
+        let first = if prefix.is_empty() { everything() } else { prefix.to_owned().into() };
+        let (from, to) = (Cluster::open(from).await?, Cluster::open(to).await?);
+        Ok(Self { from, to, range: (first, end), deletes, leases: BTreeMap::new() })
+    }
+
+    /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
+    pub async fn run(mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
+        let (copied, mut revision) = until_end(signals, Call::Write, self.copy()).await?;
+        output::note(format_args!("{} copied, as of revision {revision}", output::keys(copied)));
+
+        let following = self.follow(&mut revision, until_caught_up);
+        if until_caught_up {
+            // A script must not take an interrupted copy for a complete one.
+            until_end(signals, Call::Write, following).await?;
+        } else {
+            tokio::select! {
+                followed = following => followed?,
+                _ = signals.asked_to_end() => {}
+            }
+        }
+
+        // The user may have stopped etcd already.
+        let now = tokio::time::timeout(LAST_ANSWER_TIMEOUT, self.present_revision()).await;
+        output::done(match now {
+            Ok(Ok(now)) => format!("copied up to revision {revision}; etcd is at revision {now}"),
+            _ => format!("copied up to revision {revision}; etcd does not answer"),
+        })
+    }
+
+    async fn present_revision(&mut self) -> Result<i64, Failure> {
+        let (key, _) = self.range.clone();
+        let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
+        let reply: RangeResponse = self.from.call(RANGE, &request).await?;
+        Ok(reply.header.unwrap_or_default().revision)
+    }
+
+    /// Returns the number of keys, and their revision in etcd.
+    async fn copy(&mut self) -> Result<(u64, i64), Failure> {
+        let (mut key, range_end) = self.range.clone();
+        let (mut limit, mut revision, mut bar) = (FIRST_ROWS, 0, None);
+        loop {
+            let request = RangeRequest {
+                key: key.clone(),
+                range_end: range_end.clone(),
+                limit,
+                revision,
+                ..RangeRequest::default()
+            };
+            let page: RangeResponse = self.from.call(RANGE, &request).await?;
+            let bar = bar.get_or_insert_with(|| output::progress(page.count.cast_unsigned()));
+            if revision == 0 {
+                revision = page.header.unwrap_or_default().revision;
+            }
+            let (rows, bytes) = (page.kvs.len() as i64, page.encoded_len() as i64);
+            limit = (PAGE_BYTES * rows / bytes.max(1)).clamp(1, MOST_ROWS);
+            let mut operations = Vec::new();
+            for row in page.kvs {
+                if self.deletes {
+                    operations.extend(delete_between(&key, &row.key));
+                }
+                key = [&row.key[..], &[0]].concat().into();
+                operations.push(self.put(row).await?);
+            }
+            if self.deletes && !page.more {
+                operations.extend(delete_between(&key, &range_end));
+            }
+            self.write_in_any_order(operations).await?;
+            self.renew_leases().await?;
+            bar.inc(rows.cast_unsigned());
+            if !page.more {
+                let copied = bar.position();
+                bar.finish_and_clear();
+                return Ok((copied, revision));
+            }
+        }
+    }
+
+    async fn put(&mut self, row: KeyValue) -> Result<RequestOp, Failure> {
+        let KeyValue { key, value, lease, .. } = row;
+        // If the lease has just ended, etcd also deletes the key, and the watch brings that.
+        let lease = if lease != 0 && self.has_lease(lease).await? { lease } else { 0 };
+        Ok(operation(request_op::Request::RequestPut(PutRequest {
+            key,
+            value,
+            lease,
+            ..PutRequest::default()
+        })))
+    }
+
+    async fn write_in_any_order(&self, operations: Vec<RequestOp>) -> Result<(), Failure> {
+        let write = |batch| {
+            let mut to = self.to.clone();
+            async move { write(&mut to, batch).await }
+        };
+        let writes = futures::stream::iter(batches(operations)).map(write);
+        writes.buffer_unordered(BATCHES_AT_ONCE).try_collect().await
+    }
+
+    /// Whether the lease exists in etcd. Copies it if necessary.
+    async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
+        if self.leases.contains_key(&id) {
+            return Ok(true);
+        }
+        let Some(ttl) = self.ttl_in_etcd(id).await? else { return Ok(false) };
+        let request = LeaseGrantRequest { id, ttl };
+        let granted: Result<LeaseGrantResponse, _> = self.to.call(GRANT, &request).await;
+        // An earlier import may have copied it.
+        if let Err(failure) = granted
+            && !failure.to_string().contains("lease already exists")
+        {
+            return Err(failure);
+        }
+        let ttl = Duration::from_secs(ttl.cast_unsigned());
+        self.leases.insert(id, CopiedLease { ttl, renewed: Instant::now() });
+        Ok(true)
+    }
+
+    /// The whole time to live of a lease, or `None` if the lease is gone.
+    async fn ttl_in_etcd(&mut self, id: i64) -> Result<Option<i64>, Failure> {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let lease: LeaseTimeToLiveResponse = self.from.call(TIME_TO_LIVE, &request).await?;
+        // With 0, less than a second is left. A lease that is gone has -1.
+        Ok((lease.ttl >= 0).then_some(lease.granted_ttl))
+    }
+
+    async fn renew_leases(&mut self) -> Result<(), Failure> {
+        let is_due =
+            |(id, lease): (&i64, &CopiedLease)| (lease.renewed.elapsed() > lease.ttl / 3).then_some(*id);
+        let due: Vec<i64> = self.leases.iter().filter_map(is_due).collect();
+        for id in due {
+            if self.ttl_in_etcd(id).await?.is_none() {
+                self.leases.remove(&id);
+                let _: LeaseRevokeResponse = self.to.call(REVOKE, &LeaseRevokeRequest { id }).await?;
+                continue;
+            }
+            let renewing = tokio::time::timeout(ANSWER_TIMEOUT, renew(&mut self.to.channel, id));
+            // After an error, the lease stays due.
+            let Ok(Ok(is_there)) = renewing.await else { return Ok(()) };
+            if !is_there {
+                return Err(Failure::error(format_args!(
+                    "the copy of lease {id:x} has ended, and its keys with it"
+                ))
+                .hint("start the import again"));
+            }
+            self.leases.entry(id).and_modify(|lease| lease.renewed = Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn watch(&mut self, start_revision: i64) -> Result<(Requests, Replies), Failure> {
+        let (key, range_end) = self.range.clone();
+        let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
+        let request = watch_request(watch_request::RequestUnion::CreateRequest(create));
+        loop {
+            match self.from.channel.stream(WATCH, &request).await {
+                Ok(streams) => return Ok(streams),
+                Err(error) if self.from.may_pass(&error).await => self.from.try_next().await,
+                Err(error) => return Err(Failure::error(error)),
+            }
+        }
+    }
+
+    /// Copies the changes after `revision`, which always is a revision up to which everything is copied.
+    async fn follow(&mut self, revision: &mut i64, until_caught_up: bool) -> Result<(), Failure> {
+        let mut report = Report { is_caught_up: false, told: Instant::now() };
+        loop {
+            let (mut requests, mut replies) = self.watch(*revision + 1).await?;
+            let mut ticks = tokio::time::interval(TICK);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            // Old versions of etcd answer a request for the progress before they have sent all changes. So an
+            // answer counts only when the next one comes without a change in between.
+            let (mut goal, mut answered) = (None, None);
+            let lost = loop {
+                let reply = tokio::select! {
+                    reply = replies.next::<WatchResponse>() => reply,
+                    _ = ticks.tick() => {
+                        let progress = watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {});
+                        if let Err(error) = requests.send(&watch_request(progress)) {
+                            break error;
+                        }
+                        self.renew_leases().await?;
+                        continue;
+                    }
+                };
+                let reply = match reply {
+                    Ok(Some(reply)) => reply,
+                    Ok(None) => break anyhow::anyhow!("Unavailable: the watch ended"),
+                    Err(error) => break error,
+                };
+                let newest = reply.header.unwrap_or_default().revision;
+                if reply.canceled {
+                    return Err(cancelled(&reply));
+                } else if let Some(last) = reply.events.last().and_then(|event| event.kv.as_ref()) {
+                    let last = last.mod_revision;
+                    self.apply(reply.events).await?;
+                    (*revision, answered) = (last, None);
+                } else if !reply.created {
+                    *revision = answered.replace(newest).unwrap_or(*revision);
+                    goal.get_or_insert(newest);
+                }
+                if until_caught_up && goal.is_some_and(|goal| *revision >= goal) {
+                    return Ok(());
+                }
+                report.tell(*revision, newest - *revision, reply.created);
+            };
+            if !self.from.may_pass(&lost).await {
+                return Err(Failure::error(lost));
+            }
+            self.from.try_next().await;
+        }
+    }
+
+    /// Writes changes in their order.
+    async fn apply(&mut self, events: Vec<Event>) -> Result<(), Failure> {
+        let mut operations = Vec::new();
+        for event in events {
+            let (kind, row) = (event.r#type(), event.kv.unwrap_or_default());
+            operations.push(match kind {
+                EventType::Put => self.put(row).await?,
+                EventType::Delete => delete(row.key, Bytes::new()),
+            });
+        }
+        for batch in batches(operations) {
+            write(&mut self.to, batch).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Says how far the copy is behind, now and then.
+struct Report {
+    is_caught_up: bool,
+    told: Instant,
+}
+
+impl Report {
+    fn tell(&mut self, revision: i64, behind: i64, is_first: bool) {
+        let is_caught_up = behind <= 0 && !is_first;
+        if is_caught_up && !self.is_caught_up {
+            output::note(format_args!("caught up at revision {revision}; Ctrl-C ends the import"));
+        } else if !is_caught_up && !is_first && self.told.elapsed() > TELL_EVERY {
+            output::note(format_args!("at revision {revision}, {behind} revisions behind"));
+            self.told = Instant::now();
+        }
+        self.is_caught_up = is_caught_up;
+    }
+}
+
+fn cancelled(reply: &WatchResponse) -> Failure {
+    let why = &reply.cancel_reason;
+    match reply.compact_revision {
+        0 => Failure::error(format_args!("etcd has ended the watch: {why}")),
+        _ => Failure::error("etcd has compacted changes that were not copied yet")
+            .hint("start the import again with --delete, which also removes the keys that etcd has deleted"),
+    }
+}
+
+fn watch_request(union: watch_request::RequestUnion) -> WatchRequest {
+    WatchRequest { request_union: Some(union) }
+}
+
+fn operation(request: request_op::Request) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+fn delete(key: Bytes, range_end: Bytes) -> RequestOp {
+    operation(request_op::Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
+}
+
+/// Deletes the keys from `start` up to `end`, without `end`.
+fn delete_between(start: &Bytes, end: &Bytes) -> Option<RequestOp> {
+    (start != end).then(|| delete(start.clone(), end.clone()))
+}
+
+/// Returns whether the lease still exists.
+async fn renew(channel: &mut Channel, id: i64) -> anyhow::Result<bool> {
+    let (_requests, mut replies) = channel.stream(KEEP_ALIVE, &LeaseKeepAliveRequest { id }).await?;
+    let reply = replies.next::<LeaseKeepAliveResponse>().await?;
+    Ok(reply.is_some_and(|reply| reply.ttl > 0))
+}
+
+async fn write(to: &mut Cluster, success: Vec<RequestOp>) -> Result<(), Failure> {
+    let _: TxnResponse = to.call(TXN, &TxnRequest { success, ..TxnRequest::default() }).await?;
+    Ok(())
+}
+
+/// Parts that fit into one transaction each. A transaction can change a key only once.
+fn batches(operations: Vec<RequestOp>) -> Vec<Vec<RequestOp>> {
+    let (mut batches, mut batch, mut bytes, mut keys) = (Vec::new(), Vec::new(), 0, BTreeSet::new());
+    for operation in operations {
+        let key = match &operation.request {
+            Some(request_op::Request::RequestPut(put)) => put.key.clone(),
+            Some(request_op::Request::RequestDeleteRange(delete)) => delete.key.clone(),
+            _ => Bytes::new(),
+        };
+        bytes += operation.encoded_len();
+        let is_full = batch.len() == MAX_TXN_OPS || bytes > BATCH_BYTES || keys.contains(&key);
+        if is_full && !batch.is_empty() {
+            batches.push(std::mem::take(&mut batch));
+            (bytes, keys) = (operation.encoded_len(), BTreeSet::new());
+        }
+        keys.insert(key);
+        batch.push(operation);
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(key: &str, bytes: usize) -> RequestOp {
+        let (key, value) = (key.to_owned().into(), vec![0; bytes].into());
+        operation(request_op::Request::RequestPut(PutRequest { key, value, ..PutRequest::default() }))
+    }
+
+    fn sizes(operations: Vec<RequestOp>) -> Vec<usize> {
+        batches(operations).iter().map(Vec::len).collect()
+    }
+
+    #[test]
+    fn a_transaction_has_each_key_once_and_is_not_too_large() {
+        assert_eq!(sizes(vec![put("a", 1), put("b", 1), put("a", 2), put("b", 2)]), [2, 2]);
+        assert_eq!(sizes(vec![put("a", 1), delete("a".into(), Bytes::new()), put("a", 1)]), [1, 1, 1]);
+        assert_eq!(sizes(vec![put("a", BATCH_BYTES), put("b", BATCH_BYTES / 2), put("c", 1)]), [1, 2]);
+        assert_eq!(sizes((0..=MAX_TXN_OPS).map(|key| put(&key.to_string(), 1)).collect()), [MAX_TXN_OPS, 1]);
+        assert!(batches(Vec::new()).is_empty());
+    }
+}

@@ -1,0 +1,235 @@
+//! Compares keys with those of the cluster, and writes the difference.
+//!
+//! Each batch of keys is read first. One transaction then writes those that differ, if nobody has changed them
+//! since. Otherwise nothing is written, and the batch is read again: a key with another revision is a conflict and
+//! stays as it is, and the others are tried again. The batch is also read again if no answer comes. Keys that have
+//! their value by then were written.
+
+use std::fmt::{self, Display, Formatter};
+
+use anstyle::AnsiColor;
+use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
+use indicatif::ProgressBar;
+
+use crate::cli::Failure;
+use crate::cli::formats::Entry;
+use crate::cli::ui::output::{self, value_excerpt};
+
+/// How often a batch is tried again after an error that may pass. Each attempt waits for a new leader by itself.
+const RETRIES: u32 = 3;
+
+/// A key as it is, and as it shall be.
+pub struct Change {
+    pub key: String,
+    pub before: Option<KeyValue>,
+    /// `None` removes the key.
+    pub after: Option<Value>,
+}
+
+impl Change {
+    fn is_made(&self, now: Option<&KeyValue>) -> bool {
+        now.map(|now| now.value.as_bytes()) == self.after.as_ref().map(Value::as_bytes)
+    }
+
+    fn revision(&self) -> Option<u64> {
+        self.before.as_ref().map(|before| before.revision)
+    }
+
+    fn condition(&self) -> Compare {
+        match self.revision() {
+            Some(revision) => Compare::revision(&self.key, Is::Equal, revision),
+            None => Compare::missing(&self.key),
+        }
+    }
+
+    fn operation(&self) -> Op {
+        match &self.after {
+            Some(value) => Op::put(&self.key, value.clone()),
+            None => Op::delete(&self.key),
+        }
+    }
+
+    fn show(&self) -> Result<(), Failure> {
+        let (added, changed, removed) = (AnsiColor::Green, AnsiColor::Yellow, AnsiColor::Red);
+        let (added, changed, removed) = (added.on_default(), changed.on_default(), removed.on_default());
+        let key = output::cell(&self.key);
+        match (&self.before, &self.after) {
+            (None, Some(value)) => {
+                output::row(format_args!("{added}+ {key}{added:#}  {}", value_excerpt(value)))
+            }
+            (Some(before), Some(value)) => {
+                let (before, value) = (value_excerpt(&before.value), value_excerpt(value));
+                output::row(format_args!("{changed}~ {key}{changed:#}  {before} -> {value}"))
+            }
+            (_, None) => output::row(format_args!("{removed}- {key}{removed:#}")),
+        }
+    }
+}
+
+/// The numbers of keys by what happened to them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    pub added: u64,
+    pub changed: u64,
+    pub removed: u64,
+    pub unchanged: u64,
+    pub conflicts: u64,
+    /// The changed keys that had a time to live.
+    pub lost_ttls: u64,
+}
+
+impl Tally {
+    pub fn add(&mut self, other: Tally) {
+        self.added += other.added;
+        self.changed += other.changed;
+        self.removed += other.removed;
+        self.unchanged += other.unchanged;
+        self.conflicts += other.conflicts;
+        self.lost_ttls += other.lost_ttls;
+    }
+
+    fn count(&mut self, change: &Change) {
+        match (&change.before, &change.after) {
+            (None, _) => self.added += 1,
+            (Some(before), Some(_)) => {
+                self.changed += 1;
+                self.lost_ttls += u64::from(before.lease.is_some());
+            }
+            (Some(_), None) => self.removed += 1,
+        }
+    }
+}
+
+impl Display for Tally {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { added, changed, removed, unchanged, conflicts, .. } = self;
+        write!(f, "{added} added, {changed} changed, {removed} removed, {unchanged} unchanged")?;
+        if *conflicts > 0 { write!(f, ", {conflicts} conflicts") } else { Ok(()) }
+    }
+}
+
+pub struct Writes<'a> {
+    pub client: &'a Client,
+    pub options: WriteOptions,
+    /// Keys with a newer revision are conflicts.
+    pub since: Option<u64>,
+    /// Only shows the difference.
+    pub is_dry: bool,
+    pub bar: ProgressBar,
+}
+
+impl Writes<'_> {
+    /// Writes the keys of a file.
+    pub async fn put(&self, entries: Vec<Entry>) -> Result<Tally, Failure> {
+        let count = entries.len() as u64;
+        let before = self.read(entries.iter().map(|entry| entry.key.as_str())).await?;
+        let changes = entries.into_iter().zip(before);
+        let changes =
+            changes.map(|(Entry { key, value, .. }, before)| Change { key, before, after: Some(value) });
+        let tally = self.make(changes.collect()).await?;
+        self.bar.inc(count);
+        Ok(tally)
+    }
+
+    /// Makes changes, or only shows them.
+    pub async fn make(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
+        let (mut tally, mut rest) = (Tally::default(), Vec::new());
+        for change in changes {
+            if change.after.is_some() && change.is_made(change.before.as_ref()) {
+                tally.unchanged += 1;
+            } else if self.since.is_some_and(|since| change.revision() > Some(since)) {
+                self.report(&change, change.revision(), &mut tally);
+            } else {
+                rest.push(change);
+            }
+        }
+        if self.is_dry {
+            rest.iter().for_each(|change| tally.count(change));
+            rest.iter().try_for_each(Change::show)?;
+        } else {
+            self.write(rest, &mut tally).await?;
+        }
+        Ok(tally)
+    }
+
+    async fn write(&self, mut changes: Vec<Change>, tally: &mut Tally) -> Result<(), Failure> {
+        let mut retries = RETRIES;
+        while !changes.is_empty() {
+            let add = |txn: Txn, change: &Change| txn.when(change.condition()).then(change.operation());
+            let txn = changes.iter().fold(Txn::new(), add);
+            match self.client.txn(&txn, &self.options).await {
+                Ok(reply) if reply.succeeded => {
+                    changes.iter().for_each(|change| tally.count(change));
+                    return Ok(());
+                }
+                Ok(_) => {}
+                Err(error) if error.is_temporary() && retries > 0 => retries -= 1,
+                Err(error) => return Err(error.into()),
+            }
+            changes = self.without_conflicts(changes, tally).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the changes that are neither made nor impossible.
+    async fn without_conflicts(
+        &self,
+        changes: Vec<Change>,
+        tally: &mut Tally,
+    ) -> Result<Vec<Change>, Failure> {
+        let now = self.read(changes.iter().map(|change| change.key.as_str())).await?;
+        let mut rest = Vec::new();
+        for (change, now) in changes.into_iter().zip(now) {
+            let revision = now.as_ref().map(|now| now.revision);
+            if change.is_made(now.as_ref()) {
+                tally.count(&change);
+            } else if revision == change.revision() {
+                rest.push(change);
+            } else {
+                self.report(&change, revision, tally);
+            }
+        }
+        Ok(rest)
+    }
+
+    /// Reads keys at one revision, as new as every write before.
+    async fn read<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Result<Vec<Option<KeyValue>>, Failure> {
+        let txn = keys.fold(Txn::new(), |txn, key| txn.then(Op::get(key)));
+        let reply = self.client.txn(&txn, &self.options).await?;
+        let found = reply.results.into_iter().map(|result| match result {
+            OpReply::Got(found) => Ok(found),
+            other => Err(Failure::error(format!("a node answered a read with {other:?}"))),
+        });
+        found.collect()
+    }
+
+    fn report(&self, change: &Change, revision: Option<u64>, tally: &mut Tally) {
+        tally.conflicts += 1;
+        let key = output::cell(&change.key);
+        let what = match revision {
+            Some(revision) => format!("was changed at revision {revision}"),
+            None => "was deleted".to_owned(),
+        };
+        self.bar.suspend(|| output::note(format_args!("conflict: {key} {what}, and stays as it is")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_shown_in_one_short_line() {
+        assert_eq!(value_excerpt(&Value::Json("{\n\"a\": 1}".to_owned())), "{ \"a\": 1}");
+        let long = value_excerpt(&Value::string(&"é".repeat(100)));
+        assert!(long.chars().count() == output::EXCERPT_CHARS + 1 && long.ends_with('…'), "{long}");
+    }
+
+    #[test]
+    fn a_tally_names_conflicts_only_if_there_are_some() {
+        let mut tally = Tally { added: 1, ..Tally::default() };
+        assert_eq!(tally.to_string(), "1 added, 0 changed, 0 removed, 0 unchanged");
+        tally.add(Tally { added: 2, conflicts: 1, ..Tally::default() });
+        assert_eq!(tally.to_string(), "3 added, 0 changed, 0 removed, 0 unchanged, 1 conflicts");
+    }
+}

@@ -1,0 +1,43 @@
+//! `bellwether leader move`: moves the leadership to another node while clients write.
+
+use clap::Subcommand;
+use serde_json::Value;
+
+use bellwether_client::encode_key;
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::{complete, output};
+
+#[derive(Debug, clap::Args)]
+pub struct Leader {
+    #[command(subcommand)]
+    action: LeaderAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum LeaderAction {
+    /// Transfer the leadership to another node. Writes wait for a few milliseconds
+    Move {
+        /// The new leader, such as node-2 [default: the best other voter that is up to date]
+        #[arg(value_name = "NAME", add = complete::members())]
+        to: Option<String>,
+    },
+}
+
+impl Leader {
+    pub fn run(self) -> Result<(), Failure> {
+        let LeaderAction::Move { to } = self.action;
+        let client = self.endpoints.client()?;
+        let path = match to {
+            Some(name) => format!("/v1/leader?to={}", encode_key(&name).map_err(Failure::usage)?),
+            None => "/v1/leader".to_owned(),
+        };
+        let answer = endpoints::request(Call::Write, client.call_leader(&path, String::new()))?;
+        let answer: Value = serde_json::from_slice(&answer).map_err(Failure::error)?;
+        output::done(format_args!("{} leads now", answer["leaderId"].as_str().unwrap_or("nobody")))
+    }
+}

@@ -1,0 +1,31 @@
+//! `bellwether login`: asks for the password once, so that later commands need none for a while.
+
+use crate::cli::Failure;
+use crate::cli::connect::context::{Logins, SavedLogin};
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::output;
+
+#[derive(Debug, clap::Args)]
+pub struct Login {
+    /// Log out: delete the saved token
+    #[arg(long)]
+    out: bool,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Login {
+    pub fn run(self) -> Result<(), Failure> {
+        if self.out {
+            let file = Logins::read()?.keep(&self.endpoints.urls()?, None)?;
+            return output::done(format_args!("Logged out: the token was deleted from {}", file.display()));
+        }
+        let access = self.endpoints.access()?;
+        let Some((user, token)) = endpoints::run(Call::Read, access.log_in())? else {
+            return Err(Failure::usage("the user name is missing").hint("bellwether login --user NAME"));
+        };
+        let file = Logins::read()?.keep(&access.urls, Some(SavedLogin { user: user.clone(), token }))?;
+        output::done(format_args!("Logged in as {user}; the token is in {}", file.display()))
+    }
+}

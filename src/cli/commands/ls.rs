@@ -1,0 +1,262 @@
+//! `bellwether ls`: lists keys by their prefixes, as `ls` lists files by their directories.
+//!
+//! `config/color` and `config/size` are two keys below the prefix `config/`. A list shows such a prefix in one
+//! line, with the number of its keys. Once a page ends below a prefix, the next page begins behind this prefix.
+//! So a list costs one request for each 1000 keys that it shows, and one for each long prefix.
+
+use bellwether_client::{Client, KeyRange, KeyValue, Page, ReadOptions};
+use serde_json::json;
+
+use crate::cli::Failure;
+use crate::cli::connect::aside::Expiring;
+use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
+use crate::cli::connect::ranges;
+use crate::cli::formats::PAGE_ROWS;
+use crate::cli::ui::complete;
+use crate::cli::ui::output::{self, Format, FormatArgs, List};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether ls config/                     show the keys and prefixes below config/
+  bellwether ls -a --output raw             print the names of all keys, for a script
+
+The list is in the order of the keys. --output raw prints only names.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Ls {
+    /// List only keys that begin with this text, such as config/
+    #[arg(default_value = "", add = complete::keys())]
+    prefix: String,
+
+    /// List every key, also those below further prefixes
+    #[arg(long, short)]
+    all: bool,
+
+    /// Leave out the values
+    #[arg(long)]
+    keys_only: bool,
+
+    /// Print only the number of all keys that begin with PREFIX
+    #[arg(long)]
+    count: bool,
+
+    #[command(flatten)]
+    read: ReadArgs,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Ls {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        endpoints::run(Call::Read, async {
+            let (range, options) = (KeyRange::prefix(&self.prefix), self.read.options(&client).await?);
+            if self.count {
+                return output::line(ranges::count(&client, &range, &options).await?);
+            }
+            self.print(&client, &range, &options).await
+        })
+    }
+
+    async fn print(&self, client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<(), Failure> {
+        let format = self.format.format();
+        let keys_only = self.keys_only || format == Format::Raw;
+        let mut pages = client.pages(range, options);
+        if keys_only {
+            pages = pages.keys_only();
+        }
+        if self.all {
+            pages = pages.with_rows(PAGE_ROWS);
+        }
+        let mut level = Level { depth: (!self.all).then_some(self.prefix.len()), open: None, left: 0 };
+        let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
+        while let Some(page) = pages.next().await? {
+            let items = level.add(page);
+            list.add(items.iter().map(|item| item.shown(format, keys_only)))?;
+            for item in &items {
+                if let Item::Key(entry) = item {
+                    expiring.add(&entry.key, entry.lease);
+                }
+            }
+            if let Some(start) = level.behind_open_prefix() {
+                pages.skip_to(start);
+            }
+        }
+        list.add(level.open.map(Item::Prefix).iter().map(|item| item.shown(format, keys_only)))?;
+        expiring.note(client).await;
+        list.end()
+    }
+}
+
+/// A line of the list.
+#[derive(Debug, PartialEq, Eq)]
+enum Item {
+    Key(KeyValue),
+    Prefix(Prefix),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Prefix {
+    /// Ends with `/`.
+    name: Vec<u8>,
+    keys: u64,
+}
+
+impl Item {
+    fn shown(&self, format: Format, keys_only: bool) -> Vec<u8> {
+        match (format, self) {
+            (Format::Table, Item::Prefix(prefix)) => prefix.as_line().into_bytes(),
+            (Format::Json | Format::Jsonl, Item::Prefix(prefix)) => prefix.as_json().into_bytes(),
+            (Format::Raw, Item::Prefix(prefix)) => prefix.name.clone(),
+            (Format::Raw, Item::Key(entry)) => entry.key.as_bytes().to_vec(),
+            (Format::Table, Item::Key(entry)) if keys_only => {
+                output::cell(&entry.key.to_string()).as_bytes().to_vec()
+            }
+            (Format::Table, Item::Key(entry)) => {
+                let (key, value) = (entry.key.to_string(), output::value_excerpt(&entry.value));
+                format!("{}  {value}", output::cell(&key)).into_bytes()
+            }
+            (Format::Json | Format::Jsonl, Item::Key(entry)) if keys_only => {
+                without_value(entry).into_bytes()
+            }
+            (Format::Json | Format::Jsonl, Item::Key(entry)) => entry.to_json().into_bytes(),
+        }
+    }
+}
+
+impl Prefix {
+    fn as_line(&self) -> String {
+        let name = String::from_utf8_lossy(&self.name);
+        format!("{} ({})", output::cell(&name), output::keys(self.keys))
+    }
+
+    fn as_json(&self) -> String {
+        let name = json!(String::from_utf8_lossy(&self.name));
+        format!("{{\"prefix\":{name},\"keys\":{}}}", self.keys)
+    }
+}
+
+/// The key as the HTTP API shows it with `keys_only`.
+fn without_value(entry: &KeyValue) -> String {
+    let KeyValue { key, revision, create_revision, version, .. } = entry;
+    format!(
+        "{{{},\"revision\":{revision},\"createRevision\":{create_revision},\"version\":{version}}}",
+        key.to_fields()
+    )
+}
+
+/// Turns pages of keys into lines.
+struct Level {
+    /// The length of the text that all keys begin with. `None` gives each key its own line.
+    depth: Option<usize>,
+    /// The prefix of the last key. The next page may have more of its keys.
+    open: Option<Prefix>,
+    /// The number of keys behind the last page.
+    left: usize,
+}
+
+impl Level {
+    /// Returns the lines that are complete.
+    fn add(&mut self, page: Page) -> Vec<Item> {
+        if let Some(prefix) = &mut self.open {
+            // The keys that no page has shown.
+            prefix.keys += self.left.saturating_sub(page.count) as u64;
+        }
+        self.left = page.count.saturating_sub(page.entries.len());
+        page.entries.into_iter().flat_map(|entry| self.add_key(entry)).collect()
+    }
+
+    fn add_key(&mut self, entry: KeyValue) -> Vec<Item> {
+        let name = self.prefix_of(entry.key.as_bytes());
+        if let (Some(open), Some(name)) = (&mut self.open, name)
+            && open.name == name
+        {
+            open.keys += 1;
+            return Vec::new();
+        }
+        let prefix = name.map(|name| Prefix { name: name.to_vec(), keys: 1 });
+        let key = if prefix.is_none() { Some(Item::Key(entry)) } else { None };
+        let before = std::mem::replace(&mut self.open, prefix).map(Item::Prefix);
+        before.into_iter().chain(key).collect()
+    }
+
+    /// The prefix that stands for this key in the list: everything up to the next `/`.
+    fn prefix_of<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let rest = key.get(self.depth?..)?;
+        let end = rest.iter().position(|byte| *byte == b'/')?;
+        Some(&key[..key.len() - rest.len() + end + 1])
+    }
+
+    /// The first possible key behind the prefix of the last key.
+    fn behind_open_prefix(&self) -> Option<String> {
+        let name = std::str::from_utf8(&self.open.as_ref()?.name).ok()?;
+        // 0 follows / in the order of bytes.
+        Some(format!("{}0", name.strip_suffix('/')?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bellwether_client::Value;
+
+    use super::*;
+
+    fn entry(key: &str) -> KeyValue {
+        let value = Value::Json("1".to_owned());
+        KeyValue { key: key.into(), value, revision: 7, create_revision: 7, version: 1, lease: None }
+    }
+
+    /// `count` includes the keys of later pages.
+    fn page(count: usize, keys: &[&str]) -> Page {
+        Page { revision: 9, count, entries: keys.iter().map(|key| entry(key)).collect() }
+    }
+
+    fn lines(items: impl IntoIterator<Item = Item>) -> Vec<String> {
+        let line = |item: Item| String::from_utf8(item.shown(Format::Table, true)).expect("text");
+        items.into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn a_prefix_has_one_line_however_many_pages_it_has() {
+        let mut level = Level { depth: Some(0), open: None, left: 0 };
+        assert_eq!(lines(level.add(page(500, &["a", "b/1", "b/2/3", "c/1"]))), ["a", "b/ (2 keys)"]);
+        assert_eq!(level.behind_open_prefix().as_deref(), Some("c0"));
+        // 496 keys were left, and 3 of them are behind c/.
+        assert_eq!(
+            lines(level.add(page(3, &["c0", "d/1", "e"]))),
+            ["c/ (494 keys)", "c0", "d/ (1 key)", "e"]
+        );
+        assert_eq!((level.open, level.left), (None, 0));
+    }
+
+    #[test]
+    fn a_level_is_below_its_prefix() {
+        let keys = ["a/", "a/b", "a/b/c"];
+        for (depth, expected) in [
+            (Some(0), &["a/ (3 keys)"][..]),
+            (Some(2), &["a/", "a/b", "a/b/ (1 key)"][..]),
+            (None, &["a/", "a/b", "a/b/c"][..]),
+        ] {
+            let mut level = Level { depth, open: None, left: 0 };
+            let mut items = level.add(page(3, &keys));
+            items.extend(level.open.map(Item::Prefix));
+            assert_eq!(lines(items), expected);
+        }
+    }
+
+    #[test]
+    fn programs_get_json_and_names() {
+        let prefix = Item::Prefix(Prefix { name: b"a/".to_vec(), keys: 3 });
+        assert_eq!(prefix.shown(Format::Jsonl, false), br#"{"prefix":"a/","keys":3}"#);
+        assert_eq!(prefix.shown(Format::Raw, true), b"a/");
+        let key = Item::Key(entry("a"));
+        let without_value = br#"{"key":"a","revision":7,"createRevision":7,"version":1}"#;
+        assert_eq!(key.shown(Format::Json, true), without_value);
+        assert_eq!(key.shown(Format::Table, false), b"a  1");
+    }
+}

@@ -1,0 +1,161 @@
+//! `bellwether member`: lists the members, and changes them while clients write.
+
+use clap::Subcommand;
+use http::Method;
+use serde::Deserialize;
+
+use bellwether_client::{Client, encode_key, parse_endpoint};
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::{complete, output};
+
+#[derive(Debug, clap::Args)]
+pub struct Member {
+    #[command(subcommand)]
+    action: MemberAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum MemberAction {
+    /// List all members
+    #[command(alias = "ls")]
+    List,
+    /// Add a member at URL. Start it there with `bellwether serve --join`. It copies the data and then
+    /// becomes a voter
+    Add {
+        url: String,
+        /// Keep the member a learner, which has all data but no vote, until it is promoted
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Make a learner a voter
+    Promote {
+        #[arg(add = complete::members())]
+        member: String,
+    },
+    /// Remove a member permanently. Its process ends by itself
+    Remove {
+        #[arg(add = complete::members())]
+        member: String,
+    },
+    /// Replace a member by a new node at URL, as soon as the new node has all data
+    Replace {
+        #[arg(add = complete::members())]
+        member: String,
+        url: String,
+    },
+    /// Change the URL of a member
+    Update {
+        #[arg(add = complete::members())]
+        member: String,
+        url: String,
+    },
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Known {
+    node_id: String,
+    member_id: String,
+    url: String,
+    /// The URL for other members. Older nodes do not send it, because it is the same.
+    peer_url: Option<String>,
+    voter: bool,
+    started: bool,
+    /// `None` until the member has told its version to the node that answers.
+    version: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Answer {
+    member_id: Option<String>,
+    members: Vec<Known>,
+}
+
+impl Answer {
+    fn voters(&self) -> usize {
+        self.members.iter().filter(|member| member.voter).count()
+    }
+
+    /// The number of voters that may fail while the others continue.
+    fn safety(&self) -> String {
+        let voters = self.voters();
+        format!("The cluster has {voters} voters and tolerates the loss of {}", voters.saturating_sub(1) / 2)
+    }
+}
+
+impl Member {
+    pub fn run(self) -> Result<(), Failure> {
+        let access = self.endpoints.access()?;
+        let client = access.client()?;
+        let mut action = self.action;
+        if let MemberAction::Add { url, .. }
+        | MemberAction::Replace { url, .. }
+        | MemberAction::Update { url, .. } = &mut action
+        {
+            // Without a scheme in its address, a member speaks as the nodes that are asked.
+            let is_secure = access.urls.iter().any(|url| url.starts_with("https:"));
+            *url = parse_endpoint(url, is_secure)?;
+        }
+        let encoded = |text: &str| encode_key(text).map_err(Failure::usage);
+        let path = |member: &str, query: String| {
+            Ok::<_, Failure>(format!("/v1/members/{}{query}", encoded(member)?))
+        };
+        let (method, path) = match &action {
+            MemberAction::List => return list(&client),
+            MemberAction::Add { url: at, learner } => {
+                (Method::POST, format!("/v1/members?url={}&learner={learner}", encoded(at)?))
+            }
+            MemberAction::Promote { member } => (Method::PUT, path(member, "?voter=true".to_owned())?),
+            MemberAction::Remove { member } => (Method::DELETE, path(member, String::new())?),
+            MemberAction::Replace { member, url: at } => {
+                let (url, member) = (encoded(at)?, encoded(member)?);
+                (Method::POST, format!("/v1/members?url={url}&replaces={member}"))
+            }
+            MemberAction::Update { member, url: at } => {
+                (Method::PUT, path(member, format!("?url={}", encoded(at)?))?)
+            }
+        };
+        let answer = ask(&client, method, &path)?;
+        let done = match &action {
+            MemberAction::List => return Ok(()),
+            MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
+                let id = answer.member_id.as_deref().unwrap_or_default();
+                let any = answer.members.iter().find(|member| member.started);
+                let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
+                let any = output::shell::word(any);
+                format!("Member {id} was added at {url}. Start it there with: bellwether serve --join {any}")
+            }
+            MemberAction::Promote { member } => format!("{member} is a voter now. {}", answer.safety()),
+            MemberAction::Remove { member } => format!("{member} was removed. {}", answer.safety()),
+            MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
+        };
+        output::done(done)
+    }
+}
+
+fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {
+    let answer = endpoints::request(Call::Write, client.request(method, path, String::new()))?;
+    serde_json::from_slice(&answer).map_err(Failure::error)
+}
+
+fn list(client: &Client) -> Result<(), Failure> {
+    let answer = ask(client, Method::GET, "/v1/members")?;
+    let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"];
+    let line = |member: &Known| {
+        let votes = match (member.voter, member.started) {
+            (true, _) => "yes",
+            (false, true) => "no",
+            (false, false) => "not started",
+        };
+        let version = member.version.clone().unwrap_or_else(|| "?".to_owned());
+        [&member.node_id, &member.member_id, votes, &version, &member.url]
+            .map(|text| output::cell(text).into_owned())
+    };
+    output::print(output::table(head, answer.members.iter().map(line)))
+}

@@ -1,0 +1,160 @@
+//! `bellwether put`: stores a JSON value as it is given, or with a flag, text or bytes.
+
+use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
+
+use crate::cli::Failure;
+use crate::cli::connect::aside;
+use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
+use crate::cli::formats::json;
+use crate::cli::ui::{complete, input, output};
+use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_http::without_mark;
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether put color --string red         store a text
+  bellwether put limits '{\"cpu\": 2}'       store JSON
+  bellwether put job --string ready --ttl 30s";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Put {
+    /// The key. It may contain any text, including `/`
+    #[arg(add = complete::keys())]
+    key: String,
+
+    /// The value, in JSON; `-` reads it from standard input
+    #[arg(allow_hyphen_values = true)]
+    value: String,
+
+    /// Store VALUE as a JSON string
+    #[arg(long, short = 's', conflicts_with = "raw")]
+    string: bool,
+
+    /// Store VALUE as bytes instead of JSON
+    #[arg(long)]
+    raw: bool,
+
+    /// Write only if the key does not exist
+    #[arg(long, conflicts_with = "if_match")]
+    if_absent: bool,
+
+    /// Delete the key after this time unless it is written again, such as 30s or 12h. `keep` leaves a key the
+    /// time that it has. Without this flag, the key loses its time
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    ttl: Option<Ttl>,
+
+    /// Delete the key when this lease ends. `bellwether lease` grants leases
+    #[arg(long, value_name = "ID", conflicts_with = "ttl")]
+    lease: Option<LeaseId>,
+
+    #[command(flatten)]
+    write: WriteArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Put {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let value = self.value()?;
+        let mut options = self.write.options();
+        if self.if_absent {
+            options.condition = Condition::IfAbsent;
+        }
+        options.ttl = self.lease.map(Ttl::Lease).or(self.ttl).unwrap_or_default();
+        endpoints::run(Call::Write, async {
+            let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
+            output::written(&written, &self.key, self.write.json)?;
+            if options.ttl == Ttl::Forever && !self.if_absent {
+                aside::note_removed_ttl(&client, &self.key, &written).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn failed(&self, error: Error) -> Failure {
+        match error {
+            Error::Server { status: 404, .. } if self.lease.is_none() => Failure::key_not_found(&self.key),
+            error => error.into(),
+        }
+    }
+
+    fn value(&self) -> Result<Value, Failure> {
+        let bytes = match self.value.as_str() {
+            "-" => input::read_stdin()?,
+            text => text.as_bytes().to_vec(),
+        };
+        if bytes.len() > MAX_VALUE_BYTES {
+            let (has, most) = (bytes.len(), MAX_VALUE_BYTES);
+            return Err(Failure::usage(format!("the value has {has} bytes; the maximum is {most}")));
+        }
+        if self.raw {
+            return Ok(Value::bytes(bytes));
+        }
+        let text = String::from_utf8(without_mark(bytes.into()).into())
+            .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
+        match self.string {
+            true => Ok(Value::string(&text)),
+            false => match json::check(&text) {
+                Ok(json) => Ok(Value::Json(json.get().to_owned())),
+                Err(why) => Err(not_json(&text, &why)),
+            },
+        }
+    }
+}
+
+/// Parses `keep`, or a time as other commands take it.
+fn ttl(text: &str) -> Result<Ttl, String> {
+    match text {
+        "keep" => Ok(Ttl::Keep),
+        text => endpoints::ttl(text).map(Ttl::For).map_err(|why| format!("{why}, or keep")),
+    }
+}
+
+/// A bare word is the usual mistake, because shells remove the quotes that JSON needs.
+fn not_json(text: &str, why: &str) -> Failure {
+    /// A hint does not repeat longer values.
+    const SHOWN_BYTES: usize = 40;
+    let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
+    if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
+        return failure.hint("use --string to store text as a JSON string");
+    }
+    let quoted = serde_json::Value::from(text);
+    failure.hint(format!("to store a JSON string, write '{quoted}' or add --string"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(args: &[&str]) -> Put {
+        crate::cli::parse(args).expect("parses")
+    }
+
+    #[test]
+    fn values_are_json_unless_said_otherwise() {
+        let json = |text: &str| Value::Json(text.to_owned());
+        assert_eq!(put(&["k", "-5"]).value().expect("a number"), json("-5"));
+        assert_eq!(put(&["k", r#"{"a": 1}"#]).value().expect("json"), json(r#"{"a": 1}"#));
+        assert_eq!(put(&["k", "\u{feff}1"]).value().expect("json after a byte-order mark"), json("1"));
+        assert_eq!(put(&["-s", "k", "Alice"]).value().expect("string"), json("\"Alice\""));
+        assert_eq!(put(&["--raw", "k", "Alice"]).value().expect("raw"), Value::bytes(&b"Alice"[..]));
+    }
+
+    #[test]
+    fn a_value_may_have_a_time_to_live() {
+        let ttl = |text: &str| put(&["k", "1", "--ttl", text]).ttl;
+        assert_eq!(ttl("2m"), Some(Ttl::For(std::time::Duration::from_secs(120))));
+        assert_eq!(ttl("keep"), Some(Ttl::Keep));
+        assert!(crate::cli::parse::<Put>(&["k", "1", "--ttl", "2"]).is_err());
+    }
+
+    #[test]
+    fn a_bare_word_is_refused_with_both_fixes() {
+        let failure = format!("{:?}", put(&["name", "Alice"]).value().expect_err("no JSON"));
+        assert!(failure.contains("--string") && failure.contains(r#"'\"Alice\"'"#), "{failure}");
+        assert!(failure.contains("Usage"));
+    }
+}

@@ -1,0 +1,168 @@
+//! `bellwether revert`: gives a key, or all keys with a prefix, the value of an earlier time or revision.
+
+mod prefix;
+
+use bellwether_client::{Client, Condition, ReadOptions, Ttl, WriteOptions};
+use bellwether_http::at::At;
+
+use self::prefix::Reverting;
+use crate::cli::Failure;
+use crate::cli::child::Signals;
+use crate::cli::connect::aside;
+use crate::cli::connect::at::{self, AtArgs};
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::{complete, output};
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether revert config/color            undo the last change, also a deletion
+  bellwether history config/color           find the revision with the value
+  bellwether revert config/color 7          write the value of revision 7 again
+  bellwether revert --prefix config/ --at '10 minutes ago'
+                                            undo all changes below config/ since then
+
+If the key did not exist at that revision, it is deleted. If somebody changes the key at the same time, nothing \
+is written, and the exit code is 4. A key with a time to live keeps it.
+
+With --prefix, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
+values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
+somebody changes it after the preview; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
+transaction, and the preview says if there are more.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Revert {
+    /// The key
+    #[arg(add = complete::keys())]
+    key: String,
+
+    /// The revision whose value comes back [default: the one before the last change]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "at")]
+    revision: Option<u64>,
+
+    #[command(flatten)]
+    at: AtArgs,
+
+    /// Revert all keys that begin with KEY
+    #[arg(long)]
+    prefix: bool,
+
+    /// Revert every key of the store: --prefix '' --all
+    #[arg(long, requires = "prefix")]
+    all: bool,
+
+    /// List the whole difference, and write nothing
+    #[arg(long, requires = "prefix")]
+    dry_run: bool,
+
+    /// Revert without a question
+    #[arg(long, short)]
+    yes: bool,
+
+    /// Leave keys that were changed after this revision, such as that of a dry run [default: the newest]
+    #[arg(long, value_name = "REVISION", requires = "prefix")]
+    since: Option<u64>,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Revert {
+    pub fn run(self) -> Result<(), Failure> {
+        if self.prefix {
+            return self.revert_prefix();
+        }
+        let client = self.endpoints.client()?;
+        output::done(endpoints::run(Call::Write, self.revert(&client))?)
+    }
+
+    fn revert_prefix(&self) -> Result<(), Failure> {
+        let Some(at) = self.at.at.or(self.revision.map(At::Revision)) else {
+            return Err(
+                Failure::usage("--prefix needs a time or a revision").hint("add --at '10 minutes ago'")
+            );
+        };
+        // An empty prefix may come from a variable that a script has forgotten to set.
+        if self.key.is_empty() != self.all {
+            let message =
+                if self.all { "--all reverts every key, whatever its prefix" } else { "the prefix is empty" };
+            return Err(
+                Failure::usage(message).hint("to revert every key of the store, write --prefix '' --all")
+            );
+        }
+
+        let client = self.endpoints.client()?;
+        endpoints::run_to_the_end(async {
+            let mut signals = Signals::ending()?;
+            let finding = at::find(&client, at, ReadOptions::default().timeout);
+            let revision = endpoints::until_end(&mut signals, Call::Read, finding).await?;
+            let reverting = Reverting { revision, is_dry: self.dry_run, is_confirmed: self.yes };
+            reverting.run(client.preview_revert(&self.key, revision, self.since), &mut signals).await
+        })
+    }
+
+    /// Returns a sentence about what was done.
+    async fn revert(&self, client: &Client) -> Result<String, Failure> {
+        let key = &self.key;
+        // The stored bytes come back unchanged.
+        let newest = ReadOptions { linearizable: true, raw: true, ..ReadOptions::default() };
+        let named = self.at.apply(client, newest.clone()).await?.revision.or(self.revision);
+        let present = client.get(key, &newest).await?;
+        let revision = match (named, &present) {
+            (Some(revision), _) => revision,
+            (None, Some(present)) => present.revision.unwrap_or_default() - 1,
+            (None, None) => self.before_deletion(client).await?,
+        };
+        let old = client.get(key, &ReadOptions { revision: Some(revision), ..newest }).await?;
+        let options = WriteOptions {
+            condition: present.as_ref().map_or(Condition::IfAbsent, |present| {
+                // No key has revision 0.
+                Condition::IfMatch(present.revision.unwrap_or_default())
+            }),
+            ..WriteOptions::default()
+        };
+        let shown = output::cell(key);
+        let has_ttl_at = async |revision: u64| aside::had_ttl(client, key, revision + 1).await;
+        let loses_lease = old.is_some()
+            && has_ttl_at(revision).await
+            && match present.as_ref().and_then(|present| present.revision) {
+                Some(present) => !has_ttl_at(present).await,
+                None => true,
+            };
+        // The revision before the last change is mostly that of another key, which `history` does not list.
+        let (when, revision) = match named {
+            Some(named) => (format!("at revision {named}"), named),
+            None => (
+                format!("before revision {}", revision + 1),
+                old.as_ref().and_then(|old| old.revision).unwrap_or(revision),
+            ),
+        };
+        match (old, present) {
+            (None, None) => Err(Failure::key_not_found(key)),
+            (None, Some(_)) => {
+                client.delete(key, &options).await?;
+                Ok(format!("{shown} was deleted, because it did not exist {when}"))
+            }
+            (Some(old), Some(present)) if old.value == present.value => {
+                Ok(format!("{shown} already has its value of revision {revision}"))
+            }
+            (Some(old), present) => {
+                let ttl = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
+                client.put(key, old.value, &WriteOptions { ttl, ..options }).await?;
+                if loses_lease {
+                    output::note(aside::removed_ttl(key));
+                }
+                Ok(format!("{shown} has its value of revision {revision} again"))
+            }
+        }
+    }
+
+    /// Returns the last revision at which the deleted key existed.
+    async fn before_deletion(&self, client: &Client) -> Result<u64, Failure> {
+        let history = client.history(&self.key, 1, None).await?;
+        let last = history.and_then(|history| history.versions.into_iter().next());
+        let last = last.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        // The node that answers may not have the deletion yet.
+        Ok(if last.value.is_some() { last.revision } else { last.revision - 1 })
+    }
+}

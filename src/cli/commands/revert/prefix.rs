@@ -1,0 +1,213 @@
+//! `bellwether revert --prefix`: shows the difference, asks, and writes it part by part. The nodes decide what
+//! happens to each key, and this file tells the user.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+
+use anstyle::AnsiColor;
+use bellwether_client::{Difference, Error, Key, Revert, RevertAction};
+
+use crate::cli::child::Signals;
+use crate::cli::connect::endpoints::{self, Call};
+use crate::cli::ui::{input, output};
+use crate::cli::{Exit, Failure};
+
+/// The lines of a preview, unless it is a dry run. More would push the question off the screen.
+const PREVIEW_LINES: u64 = 20;
+
+pub struct Reverting {
+    /// The revision whose state comes back.
+    pub revision: u64,
+    pub is_dry: bool,
+    pub is_confirmed: bool,
+}
+
+/// The keys by what happens to them.
+#[derive(Default)]
+struct Tally {
+    restored: u64,
+    changed: u64,
+    deleted: u64,
+    conflicts: u64,
+    /// Each of these keys is named once, although both the preview and the writes meet it.
+    without_lease: BTreeSet<Key>,
+    transactions: u64,
+}
+
+impl Reverting {
+    pub async fn run(&self, mut revert: Revert, signals: &mut Signals) -> Result<(), Failure> {
+        let planned = endpoints::until_end(signals, Call::Read, self.preview(&mut revert)).await?;
+        let (revision, keys) = (self.revision, planned.writes());
+        if revert.places() > 0 {
+            output::note(format_args!(
+                "note: left out, as places in the queue of a lock or an election: {}. Their names end with the id \
+                 of their own lease",
+                output::keys(revert.places())
+            ));
+        }
+        if keys == 0 {
+            return output::line(format_args!(
+                "nothing to revert to revision {revision}{}",
+                planned.left_out()
+            ));
+        }
+
+        // A relative time would be another revision later, and a new preview would include newer changes.
+        let same = format!("--at {revision} --since {}", revert.since().unwrap_or_default());
+        let Tally { restored, changed, deleted, transactions, .. } = planned;
+        output::line(format_args!(
+            "{restored} to restore, {changed} to change, {deleted} to delete{}",
+            planned.left_out()
+        ))?;
+        if transactions > 1 {
+            output::note(format_args!(
+                "note: this is too much for one transaction, and takes {transactions}. Readers see the states in \
+                 between. If it stops halfway, the first keys in order are reverted and the others are not; \
+                 running it again with {same} finishes it"
+            ));
+        }
+        if self.is_dry {
+            output::note(format_args!(
+                "note: nothing was changed. To write exactly this, use {same} without --dry-run"
+            ));
+            return Ok(());
+        }
+        if !self.is_confirmed && io::stdin().is_terminal() {
+            let question = format!("Revert {} to revision {revision}?", output::keys(keys));
+            if !endpoints::until_end(signals, Call::Read, input::agrees(&question)).await? {
+                return Err(Failure::error("nothing was reverted"));
+            }
+        }
+
+        let done = write(revert.confirm(), planned, &same, signals).await?;
+        let Tally { restored, changed, deleted, conflicts, .. } = done;
+        output::done(format_args!(
+            "{restored} restored, {changed} changed, {deleted} deleted{}",
+            done.left_out()
+        ))?;
+        if conflicts > 0 {
+            let message = format!("{} changed meanwhile, and not reverted", output::keys(conflicts));
+            let hint = format!(
+                "to overwrite these changes, too, run the command with --at {revision} and without --since"
+            );
+            return Err(Failure::new(Exit::PreconditionFailed, message).hint(hint));
+        }
+        Ok(())
+    }
+
+    async fn preview(&self, revert: &mut Revert) -> Result<Tally, Failure> {
+        let mut tally = Tally::default();
+        let most = if self.is_dry { u64::MAX } else { PREVIEW_LINES };
+        while let Some(part) = revert.next().await? {
+            let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
+            for line in part.iter().filter_map(line).take(room) {
+                // `row` would end the command as soon as nobody reads, as if it had done its work.
+                if self.is_dry { output::row(line)? } else { output::line(line)? }
+            }
+            tally.add(&part);
+        }
+        if tally.writes() > most {
+            output::line(format_args!("and {} more; --dry-run lists all", tally.writes() - most))?;
+        }
+        Ok(tally)
+    }
+}
+
+/// Writes all parts. `same` has the flags that repeat this revert.
+async fn write(
+    mut revert: Revert,
+    planned: Tally,
+    same: &str,
+    signals: &mut Signals,
+) -> Result<Tally, Failure> {
+    let (keys, bar) = (planned.writes(), output::progress(planned.writes()));
+    let mut done = Tally { without_lease: planned.without_lease, ..Tally::default() };
+    loop {
+        let next = endpoints::until_end(signals, Call::Write, async { Ok(revert.next().await) }).await;
+        let (failure, is_compacted) = match next {
+            Ok(Ok(None)) => {
+                bar.finish_and_clear();
+                return Ok(done);
+            }
+            Ok(Ok(Some(part))) => {
+                bar.suspend(|| done.add(&part));
+                bar.set_position(done.writes() + done.conflicts);
+                continue;
+            }
+            Ok(Err(error @ Error::Compacted { .. })) => (Failure::from(error), true),
+            Ok(Err(error)) => (Failure::from(error), false),
+            Err(interrupted) => (interrupted, false),
+        };
+
+        bar.finish_and_clear();
+        let is_unknown = matches!(failure.exit(), Exit::Unknown | Exit::Interrupted | Exit::Terminated);
+        // Without `--since`, another run would overwrite the conflicts.
+        if done.writes() + done.conflicts == 0 && !is_unknown {
+            return Err(failure);
+        }
+        let doubt =
+            if is_unknown { ", and the next transaction may or may not have been applied" } else { "" };
+        let rest = match is_compacted {
+            true => "the old values of the others are only in backups now".to_owned(),
+            false => format!("to finish, run the command again with {same}"),
+        };
+        return Err(failure.hint(format!("{} of {keys} keys are reverted{doubt}; {rest}", done.writes())));
+    }
+}
+
+/// The line of a key that is written, in the form of `import --dry-run`.
+fn line(difference: &Difference) -> Option<String> {
+    let shown = |value: &Option<String>| output::cell(value.as_deref().unwrap_or_default()).into_owned();
+    let (from, to) = (shown(&difference.from), shown(&difference.to));
+    let (sign, color, values) = match difference.action {
+        RevertAction::Restore => ('+', AnsiColor::Green, to),
+        RevertAction::Change => ('~', AnsiColor::Yellow, format!("{from} -> {to}")),
+        RevertAction::Delete => ('-', AnsiColor::Red, from),
+        RevertAction::LeaseGone | RevertAction::Conflict => return None,
+    };
+    let (color, key) = (color.on_default(), difference.key.to_string());
+    let lease = difference.lease.map(|lease| format!(" (lease {lease})")).unwrap_or_default();
+    Some(format!("{color}{sign} {}{color:#}  {values}{lease}", output::cell(&key)))
+}
+
+impl Tally {
+    /// Counts a part, and names the keys that stay as they are.
+    fn add(&mut self, part: &[Difference]) {
+        let before = self.writes();
+        for Difference { key, action, .. } in part {
+            let stays = |kind: &str, why: &str| {
+                output::note(format_args!(
+                    "{kind}: {} {why}, and stays as it is",
+                    output::cell(&key.to_string())
+                ));
+            };
+            match action {
+                RevertAction::Restore => self.restored += 1,
+                RevertAction::Change => self.changed += 1,
+                RevertAction::Delete => self.deleted += 1,
+                RevertAction::Conflict => {
+                    self.conflicts += 1;
+                    stays("conflict", "was changed meanwhile");
+                }
+                RevertAction::LeaseGone => {
+                    if self.without_lease.insert(key.clone()) {
+                        stays("lease gone", "had a lease that has ended");
+                    }
+                }
+            }
+        }
+        self.transactions += u64::from(self.writes() > before);
+    }
+
+    fn writes(&self) -> u64 {
+        self.restored + self.changed + self.deleted
+    }
+
+    /// The end of a summary.
+    fn left_out(&self) -> String {
+        match self.without_lease.len() {
+            0 => String::new(),
+            keys => format!("; {keys} left out because the lease is gone"),
+        }
+    }
+}

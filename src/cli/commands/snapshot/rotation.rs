@@ -1,0 +1,124 @@
+//! The directory of `snapshot save --every`: the names of its backups, and which of them `--keep` may delete.
+//!
+//! A name proves nothing. Two clusters may share a directory, and a cluster that was founded anew by mistake would
+//! replace every good backup by an empty one. So each automatic backup ends with a *label* that names its cluster,
+//! and only backups with the label of the newest one are deleted. The label is a skippable frame of zstd, which
+//! every decompressor ignores (RFC 8878, section 3.1.2).
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use bellwether_client::Client;
+use http::Method;
+
+use super::COMPRESSED;
+use crate::cli::ui::target::directory_of;
+use crate::cli::{Failure, cannot};
+
+/// The form of the names: the time in UTC. Each 0 stands for any digit.
+const NAME_FORM: &str = "0000-00-00T000000Z.db.zst";
+const SKIPPABLE_FRAME: u32 = 0x184D_2A5B;
+
+/// The name of an automatic backup, in the form [`NAME_FORM`].
+fn name_at(time: SystemTime) -> String {
+    format!("{}.db.{COMPRESSED}", humantime::format_rfc3339_seconds(time)).replace(':', "")
+}
+
+/// The file for a backup with this label. It replaces none that another cluster has saved in the same second.
+pub fn next_file(dir: &Path, label: &[u8]) -> PathBuf {
+    let mut time = SystemTime::now();
+    loop {
+        let file = dir.join(name_at(time));
+        if !file.exists() || has_label(&file, label).unwrap_or(false) {
+            return file;
+        }
+        time += Duration::from_secs(1);
+    }
+}
+
+/// The label for the backups of the client's cluster.
+pub async fn label(client: &Client) -> Result<Vec<u8>, Failure> {
+    let mut failure = Failure::error("no node names its cluster");
+    for endpoint in client.endpoints() {
+        match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
+            Ok(status) => {
+                let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
+                if let Some(cluster) = status["clusterId"].as_str() {
+                    return Ok(label_of(cluster));
+                }
+            }
+            Err(error) => failure = error.into(),
+        }
+    }
+
+    // `/status` does not refuse a bad login, but only leaves the cluster out. A request for a backup gets the reason.
+    Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
+}
+
+fn label_of(cluster: &str) -> Vec<u8> {
+    let text = format!("automatic backup of the Bellwether cluster {cluster}");
+    [&SKIPPABLE_FRAME.to_le_bytes(), &(text.len() as u32).to_le_bytes(), text.as_bytes()].concat()
+}
+
+fn has_automatic_name(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().as_encoded_bytes();
+    let fits = |(byte, form): (&u8, u8)| if form == b'0' { byte.is_ascii_digit() } else { *byte == form };
+    name.len() == NAME_FORM.len() && name.iter().zip(NAME_FORM.bytes()).all(fits)
+}
+
+fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
+    let (file, mut end) = (File::open(file)?, vec![0; label.len()]);
+    let start = file.metadata()?.len().saturating_sub(label.len() as u64);
+    file.read_exact_at(&mut end, start).map(|()| end == label)
+}
+
+/// Deletes the oldest backups with this label beside `newest`. That one stays even if the clock has gone back, so
+/// that its name is not the last. Returns how many files have the name of an automatic backup, but not the label.
+pub fn forget_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Failure> {
+    let dir = directory_of(newest);
+    let files = fs::read_dir(dir).map_err(cannot("read", dir))?.filter_map(|entry| Some(entry.ok()?.path()));
+    let files = files.filter(|file| has_automatic_name(file) && file.file_name() != newest.file_name());
+    let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) =
+        files.partition(|file| file.is_file() && has_label(file, label).unwrap_or(false));
+
+    // The names begin with the time, so their order is that of the backups.
+    own.sort();
+    own.truncate((own.len() + 1).saturating_sub(keep));
+    for file in own {
+        match fs::remove_file(&file) {
+            // Another process saves to the same directory.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed.map_err(cannot("remove", &file))?,
+        }
+    }
+    Ok(others.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_old_automatic_backups_of_the_same_cluster_are_deleted() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let at =
+            |hour: u64| dir.path().join(name_at(SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hour)));
+        let (ours, theirs, by_hand) = (label_of("a"), label_of("b"), dir.path().join("0.db.zst"));
+        // The clock has gone back, and the newest backup is that of hour 3.
+        let files = [
+            (at(1), &theirs[..], true),
+            (at(2), b"no label", true),
+            (at(3), &ours, true),
+            (at(4), &ours, false),
+            (at(5), &ours, true),
+            (by_hand, &ours, true),
+        ];
+        files.iter().for_each(|(file, bytes, _)| fs::write(file, bytes).expect("written"));
+
+        assert_eq!(forget_oldest(&at(3), &ours, 2).expect("deleted"), 2);
+        files.iter().for_each(|(file, _, stays)| assert_eq!(file.exists(), *stays, "{}", file.display()));
+    }
+}

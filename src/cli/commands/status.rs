@@ -1,0 +1,356 @@
+//! `bellwether status`: a table with the status of each endpoint. The exit code is 5 if no node leads and no
+//! node knows a leader.
+
+mod live;
+
+use std::time::Duration;
+
+use http::Method;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
+
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::every_member;
+use crate::cli::ui::{log_format, output};
+use crate::cli::{Exit, Failure};
+
+/// The time for the verdict, for which a node asks the other members.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The address of a member for a user who has not logged in.
+const HIDDEN: &str = "-";
+
+#[derive(Debug, clap::Args)]
+pub struct Status {
+    /// Print one JSON object per node
+    #[arg(long)]
+    json: bool,
+
+    /// Fail if a node that answers is not ready
+    #[arg(long)]
+    ready: bool,
+
+    /// Show the nodes again each second, with their requests and the time of their disks, until Ctrl-C
+    #[arg(long, conflicts_with_all = ["json", "ready"])]
+    watch: bool,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// One node in the table.
+struct Row {
+    endpoint: String,
+    /// A client whose only endpoint leads to this node.
+    client: Client,
+    status: NodeStatus,
+    /// The members that the node misses, if it does not list its members.
+    hidden_silent: Vec<String>,
+    /// Whether the node reports that it is ready, and otherwise why not.
+    ready: Result<String, String>,
+    log_format: Option<LogFormat>,
+    leader_reason: Option<LeaderReason>,
+}
+
+/// The part of `GET /v1/diagnosis` that this command shows.
+#[derive(Deserialize)]
+struct Health {
+    verdict: String,
+    headline: String,
+}
+
+impl Status {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        if self.watch {
+            return endpoints::run_to_the_end(live::watch(&client));
+        }
+        let (rows, unreachable) = endpoints::run(Call::Read, async { Ok(collect(&client).await) })?;
+        if rows.is_empty() {
+            let why = unreachable.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
+            return Err(Error::Unreachable { why }.into());
+        }
+        let silent = silent(&rows);
+        // `--ready` is for scripts that poll.
+        let health =
+            if self.ready { None } else { endpoints::run(Call::Read, async { Ok(health(&rows).await) })? };
+        match self.json {
+            true => {
+                rows.iter().try_for_each(|row| output::line(row.json(health.as_ref())))?;
+                silent.iter().try_for_each(|member| output::line(silent_json(member)))?;
+            }
+            false => output::print(table(&rows, &silent, &unreachable))?,
+        }
+        for row in rows.iter().filter(|_| !self.json) {
+            // Nobody wonders why a single node leads.
+            if let Some(reason) = row.leader_reason.as_ref().filter(|reason| reason.name != "only-voter") {
+                output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
+            }
+        }
+        if let Some(Health { verdict, headline }) =
+            health.filter(|health| health.verdict != "healthy" && !self.json)
+        {
+            output::note(output::cell(&format!(
+                "the cluster is {verdict}: {headline} `bellwether doctor` says more"
+            )));
+        }
+        // A node that is behind may not know the newest format yet.
+        let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
+        if let Some(format) = format.filter(|format| format.rollback_possible && !self.json) {
+            output::note(log_format::describe(format));
+        }
+        if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
+            return Err(Failure::error(format!("{} is not ready", row.status.node_id)));
+        }
+        if rows.iter().any(|row| row.status.leads() || row.status.leader_id.is_some()) {
+            return Ok(());
+        }
+        Err(Failure::new(Exit::NoLeader, "there is no leader")
+            .hint("a majority of the nodes must run and reach each other"))
+    }
+}
+
+/// Returns all nodes that answer, and the errors of the other endpoints.
+async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
+    let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
+    for asked in every_member::ask(client).await {
+        let (client, at) = (asked.client.clone(), asked.endpoint().to_owned());
+        match asked.status {
+            Ok(status) => {
+                let ready = client.readiness_of(&at).await.unwrap_or_else(|error| Err(error.to_string()));
+                let log_format = client.log_format_of(&at).await.ok().flatten();
+                let leader_reason = match status.leads() {
+                    true => client.leader_reason_of(&at).await.ok().flatten(),
+                    false => None,
+                };
+                let hidden_silent =
+                    if status.members.is_empty() { hidden_silent(&client).await } else { Vec::new() };
+                rows.push(Row {
+                    endpoint: asked.url,
+                    client,
+                    status,
+                    hidden_silent,
+                    ready,
+                    log_format,
+                    leader_reason,
+                });
+            }
+            Err(Error::Unreachable { why }) => unreachable.push((asked.url, why)),
+            Err(error) => unreachable.push((asked.url, error.to_string())),
+        }
+    }
+    (rows, unreachable)
+}
+
+/// `None` if the node does not answer in time, or runs a version without it.
+async fn get<T: DeserializeOwned>(node: &Client, path: &str) -> Option<T> {
+    let asking = tokio::time::timeout(VERDICT_TIMEOUT, node.request(Method::GET, path, String::new()));
+    serde_json::from_slice(&asking.await.ok()?.ok()?).ok()
+}
+
+async fn hidden_silent(node: &Client) -> Vec<String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Reply {
+        silent_members: Vec<String>,
+    }
+    get::<Reply>(node, "/status?limit=0").await.map(|reply| reply.silent_members).unwrap_or_default()
+}
+
+/// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
+async fn health(rows: &[Row]) -> Option<Health> {
+    let mut judges: Vec<&Row> = rows.iter().filter(|row| !row.status.members.is_empty()).collect();
+    judges.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
+    // A node of an older version has no verdict.
+    for judge in judges {
+        if let Some(health) = get(&judge.client, "/v1/diagnosis").await {
+            return Some(health);
+        }
+    }
+    None
+}
+
+/// Members that other nodes know, but that did not answer.
+fn silent(rows: &[Row]) -> Vec<MemberStatus> {
+    let mut silent: Vec<MemberStatus> = Vec::new();
+    let hidden = rows.iter().flat_map(|row| &row.hidden_silent);
+    let hidden = hidden.map(|name| MemberStatus { node_id: name.clone(), url: HIDDEN.to_owned() });
+    for member in rows.iter().flat_map(|row| row.status.members.clone()).chain(hidden) {
+        let heard = rows.iter().any(|row| row.status.node_id == member.node_id);
+        if !heard && silent.iter().all(|known| known.node_id != member.node_id) {
+            silent.push(member);
+        }
+    }
+    silent
+}
+
+fn silent_json(member: &MemberStatus) -> serde_json::Value {
+    let endpoint = Some(&member.url).filter(|url| *url != HIDDEN);
+    serde_json::json!({"endpoint": endpoint, "nodeId": member.node_id, "role": "silent", "ready": false})
+}
+
+fn silent_cells(member: &MemberStatus) -> [String; COLUMNS] {
+    let mut cells = [const { String::new() }; COLUMNS].map(|_| "-".to_owned());
+    cells[0].clone_from(&member.node_id);
+    cells[1] = "silent".to_owned();
+    cells[COLUMNS - 2].clone_from(&member.url);
+    cells[COLUMNS - 1] = "no: unreachable".to_owned();
+    cells
+}
+
+impl Row {
+    fn json(&self, health: Option<&Health>) -> serde_json::Value {
+        serde_json::json!({
+            "endpoint": self.endpoint,
+            "nodeId": self.status.node_id,
+            "role": self.status.role,
+            "term": self.status.term,
+            "leaderId": self.status.leader_id,
+            "leaderUrl": self.status.leader_url,
+            "leaderReason": self.leader_reason.as_ref().map(|reason| &reason.name),
+            "leadsBecause": self.leader_reason.as_ref().map(|reason| &reason.because),
+            "revision": self.status.revision,
+            "lagEntries": self.lag(),
+            "totalKeys": self.status.total_keys,
+            "diskBytes": self.status.disk_bytes,
+            "freeDiskBytes": self.status.free_disk_bytes,
+            "uptimeSeconds": self.status.uptime_seconds,
+            "version": self.status.version,
+            "logFormat": self.log_format.map(|format| format.in_use),
+            "rollbackPossible": self.log_format.map(|format| format.rollback_possible),
+            "ready": self.ready.is_ok(),
+            "notReady": self.ready.as_ref().err(),
+            "verdict": health.map(|health| &health.verdict),
+        })
+    }
+
+    /// The number of log entries that the node knows to be committed and has not applied yet.
+    fn lag(&self) -> Option<u64> {
+        Some(self.status.commit_index?.saturating_sub(self.status.applied_index?))
+    }
+
+    fn cells(&self) -> [String; COLUMNS] {
+        let status = &self.status;
+        [
+            status.node_id.clone(),
+            status.role.clone(),
+            status.term.to_string(),
+            or_dash(status.leader_id.as_ref()),
+            or_dash(status.revision),
+            or_dash(self.lag()),
+            status.total_keys.to_string(),
+            or_dash(status.disk_bytes.map(size)),
+            or_dash(status.free_disk_bytes.map(size)),
+            or_dash(status.uptime_seconds.map(span)),
+            or_dash(status.version.as_ref()),
+            self.endpoint.clone(),
+            self.readiness(),
+        ]
+    }
+
+    fn readiness(&self) -> String {
+        match &self.ready {
+            Ok(words) => {
+                // Nodes of version 0.2 say `ready`.
+                let detail = words.strip_prefix("ok").or_else(|| words.strip_prefix("ready"));
+                format!("yes{}", detail.unwrap_or_default())
+            }
+            Err(why) => format!("no: {}", why.trim_start_matches("not ready: ")),
+        }
+    }
+}
+
+fn or_dash(cell: Option<impl ToString>) -> String {
+    cell.map_or_else(|| "-".to_owned(), |cell| cell.to_string())
+}
+
+/// A number of bytes as text for people.
+fn size(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
+    let (mut amount, mut unit) = (bytes as f64, 0);
+    while amount >= 999.5 && unit + 1 < UNITS.len() {
+        amount /= 1000.0;
+        unit += 1;
+    }
+    let digits = usize::from(unit > 0 && amount < 9.95);
+    format!("{amount:.digits$} {}", UNITS[unit])
+}
+
+/// A duration in its two largest units.
+fn span(seconds: u64) -> String {
+    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
+    match (days, hours, minutes) {
+        (0, 0, 0) => format!("{seconds}s"),
+        (0, 0, _) => format!("{minutes}m{}s", seconds % 60),
+        (0, ..) => format!("{hours}h{}m", minutes % 60),
+        _ => format!("{days}d{}h", hours % 24),
+    }
+}
+
+const COLUMNS: usize = 13;
+const HEAD: [&str; COLUMNS] = [
+    "NODE", "ROLE", "TERM", "LEADER", "REVISION", "LAG", "KEYS", "SIZE", "FREE", "UPTIME", "VERSION",
+    "ENDPOINT", "READY",
+];
+
+/// The table of nodes, then the errors of endpoints that did not answer. Refused connections are left out,
+/// because the default list has more ports than most clusters use.
+fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[(String, String)]) -> String {
+    let mut text = output::table(HEAD, rows.iter().map(Row::cells).chain(silent.iter().map(silent_cells)));
+    for (_, why) in unreachable.iter().filter(|(_, why)| !why.contains("refused")) {
+        text.push_str(&format!("{why}\n"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_lines_up_and_names_the_silent() {
+        let member = |name: &str| MemberStatus { node_id: name.into(), url: "http://c:1".into() };
+        let status = NodeStatus {
+            node_id: "node-1".into(),
+            role: "leader".into(),
+            term: 12,
+            leader_id: Some("node-1".into()),
+            leader_url: None,
+            total_keys: 3,
+            revision: Some(9),
+            not_ready: None,
+            version: Some("0.1.0".into()),
+            uptime_seconds: Some(3_725),
+            commit_index: Some(20),
+            applied_index: Some(18),
+            disk_bytes: Some(66_000_000),
+            free_disk_bytes: Some(1_234_000_000),
+            members: vec![member("node-1"), member("node-2")],
+            idempotency_keys: true,
+        };
+        let rows = [Row {
+            endpoint: "http://a:1".into(),
+            client: Client::new(["a:1"]).expect("an endpoint"),
+            status,
+            hidden_silent: Vec::new(),
+            ready: Ok("ok".into()),
+            log_format: None,
+            leader_reason: None,
+        }];
+        let unreachable = [("http://b:1".to_owned(), "timed out: http://b:1".to_owned())];
+        assert_eq!(
+            table(&rows, &silent(&rows), &unreachable),
+            "NODE    ROLE    TERM  LEADER  REVISION  LAG  KEYS  SIZE   FREE    UPTIME  VERSION  ENDPOINT    READY\n\
+             node-1  leader  12    node-1  9         2    3     66 MB  1.2 GB  1h2m    0.1.0    http://a:1  yes\n\
+             node-2  silent  -     -       -         -    -     -      -       -       -        http://c:1  no: unreachable\n\
+             timed out: http://b:1\n"
+        );
+    }
+
+    #[test]
+    fn sizes_and_spans_are_short() {
+        assert_eq!([0, 999, 1_000, 9_960, 999_600].map(size), ["0 B", "999 B", "1.0 KB", "10 KB", "1.0 MB"]);
+        assert_eq!([59, 60, 3_600, 90_000].map(span), ["59s", "1m0s", "1h0m", "1d1h"]);
+    }
+}

@@ -1,0 +1,163 @@
+//! `bellwether template`: makes a file from a template and keys, and again when the keys change.
+
+mod pending;
+mod render;
+
+use std::ffi::OsString;
+use std::fs;
+use std::future::pending;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bellwether_client::{Client, Error};
+use tokio::time::sleep;
+
+use self::pending::Pending;
+use self::render::{Keys, Renderer, Unrendered};
+use crate::cli::child::{self, Job, Signals};
+use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::ui::output;
+use crate::cli::ui::target::Target;
+use crate::cli::{Failure, cannot};
+
+/// The pause before the next attempt, when no node answers.
+const PAUSE: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether template app.conf.tmpl                                           print the result
+  bellwether template app.conf.tmpl --output-file app.conf --watch -- nginx -s reload
+
+Templates are written for MiniJinja, which has the syntax of Jinja and most of its filters:
+  port = {{ get(\"config/port\", 8080) }}
+  {% for server in list(\"servers/\") %}
+  server {{ server.name }} {{ server.value.address }};
+  {% endfor %}
+
+get(KEY) is the value of a key, and an error if there is none and no second argument. list(PREFIX) has all keys \
+with a prefix: `key`, `name` (the key without the prefix) and `value`. All values are those of one revision. \
+Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
+template's directory.
+
+If the command fails, the template ends with its exit code. The next run then runs the command again, even if the \
+file stays the same.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Template {
+    /// The file with the template
+    file: PathBuf,
+
+    /// Write to this file instead of standard output, and only if its content changes
+    #[arg(long, value_name = "FILE")]
+    output_file: Option<PathBuf>,
+
+    /// Go on, and make a new version whenever one of the keys changes
+    #[arg(long)]
+    watch: bool,
+
+    /// The command to run after each new version, with its arguments
+    #[arg(last = true)]
+    command: Vec<OsString>,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Template {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let source = render::read(&self.file).map_err(cannot("read", &self.file))?;
+        let renderer = Renderer { file: self.file.clone(), source };
+        endpoints::run_to_the_end(async {
+            let mut signals = Signals::listen()?;
+            self.follow(&client, &renderer, &mut signals).await
+        })
+    }
+
+    async fn follow(
+        &self,
+        client: &Client,
+        renderer: &Renderer,
+        signals: &mut Signals,
+    ) -> Result<(), Failure> {
+        let (mut last, mut problem) = (None, String::new());
+        loop {
+            let (text, keys) = signals.or_end(renderer.render(client)).await?;
+            let is_answered = !matches!(text, Err(Unrendered::Cluster(_)));
+            match text {
+                Ok(text) => {
+                    if last.as_ref() != Some(&text) {
+                        self.publish(&text, signals).await?;
+                    }
+                    last = Some(text);
+                    problem.clear();
+                }
+                Err(Unrendered::Cluster(error)) if !error.is_temporary() => return Err(error.into()),
+                Err(error) if last.is_none() => return Err(error.into()),
+                // The last version stays until the cluster answers and all keys exist again.
+                Err(error) => tell(error, &mut problem),
+            }
+            if !self.watch {
+                return Ok(());
+            }
+            tokio::select! {
+                changed = next_change(client, &keys), if is_answered => changed?,
+                () = sleep(PAUSE), if !is_answered => {}
+                end = signals.until_end() => return Err(end),
+            }
+        }
+    }
+
+    /// Writes a version, and runs the command unless it has succeeded for this version before.
+    async fn publish(&self, text: &str, signals: &mut Signals) -> Result<(), Failure> {
+        let Some(path) = &self.output_file else {
+            output::bytes(text.as_bytes())?;
+            return self.run_command(signals).await;
+        };
+
+        let is_new = !(path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes()));
+        let target = is_new.then(|| Target::open(path)).transpose().map_err(cannot("write to", path))?;
+        let needs_marker = !self.command.is_empty() && target.as_ref().is_none_or(Target::is_file);
+        let pending = needs_marker.then(|| Pending::of(path));
+        if let Some(target) = target {
+            pending.iter().try_for_each(Pending::set).map_err(cannot("write to", path))?;
+            target.write(text.as_bytes()).map_err(cannot("write to", path))?;
+        }
+
+        if is_new || pending.as_ref().is_some_and(Pending::is_set) {
+            self.run_command(signals).await?;
+            pending.iter().for_each(Pending::clear);
+        }
+        Ok(())
+    }
+
+    async fn run_command(&self, signals: &mut Signals) -> Result<(), Failure> {
+        if self.command.is_empty() {
+            return Ok(());
+        }
+        child::run_to_success(Job { command: &self.command, env: Vec::new(), input: None }, signals).await
+    }
+}
+
+/// Reports an error, but not a second time in a row.
+fn tell(error: Unrendered, last: &mut String) {
+    let problem = Failure::from(error).to_string();
+    if *last != problem {
+        output::note(format_args!("{problem}; the last version stays"));
+        *last = problem;
+    }
+}
+
+/// Waits until one of the keys changes after the template has read them, or until nobody can tell.
+async fn next_change(client: &Client, keys: &Keys) -> Result<(), Failure> {
+    let next = |range| async move { client.watch(&range, keys.revision).await?.next().await };
+    let changes: Vec<_> = keys.ranges().map(|range| Box::pin(next(range))).collect();
+    if changes.is_empty() {
+        return pending().await;
+    }
+    match futures::future::select_all(changes).await.0 {
+        Err(error) if !error.is_temporary() && !matches!(error, Error::Compacted { .. }) => Err(error.into()),
+        _ => Ok(()),
+    }
+}

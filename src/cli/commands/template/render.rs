@@ -1,0 +1,320 @@
+//! Renders a template with the values of keys.
+//!
+//! The template library calls `get` and `list` while it renders, and they must return a value at once. If they do
+//! not know it yet, they end the rendering. Then the value is read, and the rendering begins again. The library needs
+//! some microseconds for a template, so this costs less than the reads.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Rest, Serde, ValueKind};
+use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
+
+use crate::cli::ui::target::directory_of;
+use crate::cli::{Exit, Failure, formats};
+use bellwether_http::without_mark;
+
+type Shown = minijinja::Value;
+
+/// A template with its text.
+pub struct Renderer {
+    pub file: PathBuf,
+    pub source: String,
+}
+
+/// The reason for which a template has no result.
+#[derive(Debug)]
+pub enum Unrendered {
+    /// The cluster has not answered.
+    Cluster(Error),
+    /// A key is missing, or the template is wrong.
+    Template(Failure),
+}
+
+impl From<Unrendered> for Failure {
+    fn from(unrendered: Unrendered) -> Self {
+        match unrendered {
+            Unrendered::Cluster(error) => error.into(),
+            Unrendered::Template(failure) => failure,
+        }
+    }
+}
+
+/// The call of a function of a template.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Call {
+    Get(String),
+    List(String),
+}
+
+impl Call {
+    fn range(&self) -> KeyRange {
+        match self {
+            Call::Get(key) => KeyRange::key(key),
+            Call::List(prefix) => KeyRange::prefix(prefix),
+        }
+    }
+}
+
+/// The keys that a template uses.
+#[derive(Default)]
+pub struct Keys {
+    found: BTreeMap<Call, Vec<KeyValue>>,
+    /// The call that has ended the rendering.
+    wanted: Option<Call>,
+    /// The revision of all keys. `None` before the first one is read.
+    pub revision: Option<u64>,
+}
+
+impl Keys {
+    pub fn ranges(&self) -> impl Iterator<Item = KeyRange> {
+        self.found.keys().map(Call::range)
+    }
+
+    fn find(&mut self, call: Call) -> Result<&[KeyValue], minijinja::Error> {
+        if !self.found.contains_key(&call) {
+            self.wanted = Some(call);
+            return Err(minijinja::Error::new(ErrorKind::InvalidOperation, "a key must be read first"));
+        }
+        Ok(&self.found[&call])
+    }
+
+    fn get(&mut self, key: String, default: Vec<Shown>) -> Result<Shown, minijinja::Error> {
+        let missing = format!("the key {key:?} does not exist, and get has no second argument");
+        match (self.find(Call::Get(key))?.first(), default.into_iter().next()) {
+            (Some(entry), _) => Ok(shown(&entry.value)),
+            (None, Some(default)) => Ok(default),
+            (None, None) => Err(minijinja::Error::new(ErrorKind::UndefinedError, missing)),
+        }
+    }
+
+    fn list(&mut self, prefix: String) -> Result<Shown, minijinja::Error> {
+        let length = prefix.len();
+        let entries = self.find(Call::List(prefix))?.iter().map(|entry| {
+            let name = String::from_utf8_lossy(&entry.key.as_bytes()[length..]).into_owned();
+            let key = entry.key.to_string();
+            Shown::from_pairs([("key", key.into()), ("name", name.into()), ("value", shown(&entry.value))])
+        });
+        Ok(entries.collect())
+    }
+}
+
+impl Renderer {
+    /// Returns also the keys that were read, because an error may be about one of them.
+    pub async fn render(&self, client: &Client) -> (Result<String, Unrendered>, Keys) {
+        let keys = Arc::new(Mutex::new(Keys::default()));
+        let environment = environment(&keys, directory_of(&self.file));
+        let text = loop {
+            let text = environment.render_named_str(&self.file.to_string_lossy(), &self.source, ());
+            let (call, revision) = {
+                let mut keys = lock(&keys);
+                (keys.wanted.take(), keys.revision)
+            };
+            let Some(call) = call else { break text.map_err(|error| self.failure(&error)) };
+            let options = ReadOptions { linearizable: true, revision, ..ReadOptions::default() };
+            match client.list(&call.range(), &options).await {
+                Ok(listing) => {
+                    let mut keys = lock(&keys);
+                    keys.revision = Some(listing.revision);
+                    keys.found.insert(call, listing.entries);
+                }
+                Err(error) => break Err(Unrendered::Cluster(error)),
+            }
+        };
+        let keys = std::mem::take(&mut *lock(&keys));
+        (text, keys)
+    }
+
+    /// Names the line, and ends with the exit code for missing keys if a key or a variable does not exist.
+    fn failure(&self, mut error: &minijinja::Error) -> Unrendered {
+        // An error in an included file is the cause of an error at the `include`.
+        while let Some(cause) = error.source().and_then(|cause| cause.downcast_ref()) {
+            error = cause;
+        }
+        let file = match error.name().map(Path::new) {
+            Some(included) if included != self.file => self.file.with_file_name(included),
+            _ => self.file.clone(),
+        };
+        let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
+        let why = error.detail().map_or_else(|| error.kind().to_string(), str::to_owned);
+        let exit = if error.kind() == ErrorKind::UndefinedError { Exit::NotFound } else { Exit::Error };
+        Unrendered::Template(Failure::new(exit, format!("{}{line}: {why}", file.display())))
+    }
+}
+
+/// No code can panic while it holds the lock.
+fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
+    keys.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Reads a template, also one that an editor has saved with a byte-order mark.
+pub fn read(file: &Path) -> io::Result<String> {
+    let bytes = without_mark(std::fs::read(file)?.into());
+    Ok(formats::decode_file(&bytes).map_err(io::Error::other)?.to_owned())
+}
+
+/// Reads a file that a template includes. Its name may come from a key, so it must not lead out of the directory.
+fn load(dir: &Path, name: &str) -> Result<Option<String>, minijinja::Error> {
+    let refuse = |why: String| {
+        minijinja::Error::new(ErrorKind::InvalidOperation, format!("cannot include {name:?}: {why}"))
+    };
+    if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+        return Err(refuse("the file must be in or below the template's directory".to_owned()));
+    }
+    match read(&dir.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some).map_err(|error| refuse(error.to_string())),
+    }
+}
+
+fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
+    let (mut environment, dir) = (Environment::new(), dir.to_owned());
+    environment.set_loader(move |name| load(&dir, name));
+    environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
+    // Only then does an error name the field that is undefined.
+    environment.set_debug(true);
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.set_formatter(write);
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // A line with nothing but a tag leaves no empty line behind.
+    let syntax =
+        SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
+    environment.set_syntax(syntax.expect("the usual delimiters"));
+    let (get, list) = (keys.clone(), keys.clone());
+    environment.add_function("get", move |key: String, default: Rest<Shown>| lock(&get).get(key, default.0));
+    environment.add_function("list", move |prefix: String| lock(&list).list(prefix));
+    environment
+}
+
+/// Writes a value as JSON has it: `true`, and not Python's `True`.
+fn write(out: &mut Output, state: &mut State, value: &Shown) -> Result<(), minijinja::Error> {
+    if !matches!(value.kind(), ValueKind::Bool | ValueKind::None | ValueKind::Seq | ValueKind::Map) {
+        return escape_formatter(out, state, value);
+    }
+    let json = serde_json::to_string(value);
+    let json = json.map_err(|error| minijinja::Error::new(ErrorKind::BadSerialization, error.to_string()))?;
+    Ok(out.write_str(&json)?)
+}
+
+/// The value as templates use it. A number with more digits than the library keeps is a text. Bytes that are no
+/// text are shown as `�`.
+fn shown(value: &Value) -> Shown {
+    let text = String::from_utf8_lossy(value.as_bytes());
+    let json = match value {
+        Value::Json(json) => serde_json::from_str::<serde_json::Value>(json).ok(),
+        Value::Bytes(_) => None,
+    };
+    match json {
+        Some(json) if !json.is_number() || json.to_string() == text => Shown::from(Serde(json)),
+        _ => Shown::from(text.into_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Renders with these values instead of a cluster's. Other keys do not exist.
+    fn render(source: &str, values: &[(&str, &str)]) -> Result<String, Failure> {
+        let entries = values.iter().map(|(key, json)| {
+            KeyValue::from_json(&format!("{{\"key\":\"{key}\",\"value\":{json}}}")).expect("an entry")
+        });
+        let entries: Vec<KeyValue> = entries.collect();
+        let keys = Arc::new(Mutex::new(Keys::default()));
+        let dir = tempfile::tempdir().expect("a directory");
+        for (name, text) in [
+            ("part", "\u{feff}{{ get('x') }}"),
+            ("macros", "{% macro twice(key) %}{{ get(key) * 2 }}{% endmacro %}"),
+            ("base", "<{% block body %}{% endblock %}>"),
+        ] {
+            std::fs::write(dir.path().join(name), text).expect("written");
+        }
+        let (environment, renderer) =
+            (environment(&keys, dir.path()), Renderer { file: "a.tmpl".into(), source: source.to_owned() });
+        loop {
+            let text = environment.render_named_str("a.tmpl", source, ());
+            let mut keys = lock(&keys);
+            let Some(call) = keys.wanted.take() else {
+                return text.map_err(|error| renderer.failure(&error).into());
+            };
+            let is_in = |entry: &&KeyValue| match &call {
+                Call::Get(key) => entry.key == key.as_str(),
+                Call::List(prefix) => entry.key.as_bytes().starts_with(prefix.as_bytes()),
+            };
+            let found = entries.iter().filter(is_in).cloned().collect();
+            keys.found.insert(call, found);
+        }
+    }
+
+    #[test]
+    fn values_look_as_in_json() {
+        for (value, text) in [
+            ("true", "true"),
+            ("null", "null"),
+            ("\"a<b\"", "a<b"),
+            ("1.00", "1.00"),
+            ("123456789012345678901234567890", "123456789012345678901234567890"),
+            ("[1, {\"a\": false}]", "[1,{\"a\":false}]"),
+        ] {
+            assert_eq!(render("{{ get('x') }}\n", &[("x", value)]).expect("rendered"), format!("{text}\n"));
+        }
+        assert_eq!(render("{{ get('x').a + 1 }}", &[("x", "{\"a\":1}")]).expect("rendered"), "2");
+    }
+
+    #[test]
+    fn a_template_lists_keys_and_has_defaults() {
+        let source = "{% for s in list('s/') %}\n  {% if s.value > 1 %}\n{{ s.key }} {{ s.name }}={{ s.value }}\n  \
+                      {% endif %}\n{% endfor %}\n{{ get('x', 'none') }} {{ get('s/a', 7) }}\n";
+        let values = [("s/a", "1"), ("s/b", "2"), ("s/c", "3")];
+        assert_eq!(render(source, &values).expect("rendered"), "s/b b=2\ns/c c=3\nnone 1\n");
+    }
+
+    #[test]
+    fn what_jinja_has_works() {
+        for (source, text) in [
+            ("{% macro m(a) %}{{ a + get('x') }}{% endmacro %}{{ m(1) }}", "4"),
+            ("{% include './part' %}{% include 'none' ignore missing %}", "3"),
+            ("{% from 'macros' import twice %}{{ twice('x') }}", "6"),
+            ("{% extends 'base' %}{% block body %}{{ get('x') }}{% endblock %}", "<3>"),
+            ("{{ get('host').split(':')[0].upper() }} {{ get('host').startswith('a') }}", "A true"),
+            (
+                "{% for name, value in get('map').items() %}{{ name }}={{ value }}{% break %}{% endfor %}",
+                "a=1",
+            ),
+            (
+                "{% for n in [1, 2] %}{{ loop.previtem | default('-') }}{% endfor %} {{ 'a b' | urlencode }}",
+                "-1 a%20b",
+            ),
+        ] {
+            let values = [("x", "3"), ("host", "\"a:1\""), ("map", "{\"a\":1,\"b\":2}")];
+            assert_eq!(render(source, &values).expect(source), text);
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (source, exit, part) in [
+            ("\n{{ get('x') }}", Exit::NotFound, "a.tmpl:2: the key \"x\""),
+            ("\n{{ typo }}", Exit::NotFound, "a.tmpl:2: `typo`"),
+            ("{{ get('x', {'a': 1}).prot }}", Exit::NotFound, "prot"),
+            (
+                "{% for s in [{'value': {} }] %}{{ s.value.host.name }}{% endfor %}",
+                Exit::NotFound,
+                "s.value.host",
+            ),
+            ("\n{% include 'part' %}", Exit::NotFound, "part:1: the key \"x\""),
+            ("{% include '../part' %}", Exit::Error, "in or below the template's directory"),
+            ("{% include 'none' %}", Exit::Error, "none"),
+            ("\n{% fro x in y %}", Exit::Error, "a.tmpl:2: "),
+            ("\n{{ get() }}", Exit::Error, "a.tmpl:2: "),
+        ] {
+            let failure = render(source, &[]).expect_err(source);
+            assert!(failure.exit() == exit && failure.to_string().contains(part), "{failure}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! `bellwether top`: shows the busiest clients and key prefixes. Each node knows only the requests of its own clients,
+//! so the command asks all members and adds up their rates.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use http::Method;
+use serde::{Deserialize, Serialize};
+
+use bellwether_client::{Client, Error};
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::every_member;
+use crate::cli::ui::output;
+use crate::cli::ui::output::{Format, FormatArgs};
+
+/// Both tables then fit on one screen.
+const ROWS: usize = 10;
+
+#[derive(Debug, clap::Args)]
+pub struct Top {
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// The reply of one node.
+#[derive(Deserialize)]
+struct NodeTop {
+    seconds: f64,
+    total: Counted,
+    clients: Vec<Counted>,
+    prefixes: Vec<Counted>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Counted {
+    #[serde(flatten)]
+    name: Name,
+    reads: f64,
+    writes: f64,
+    total_ms: f64,
+}
+
+/// A client has an address and perhaps a user, a prefix has only itself, and the total has no name.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+struct Name {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    #[serde(flatten)]
+    name: Name,
+    reads_per_second: f64,
+    writes_per_second: f64,
+    mean_ms: f64,
+}
+
+#[derive(Serialize)]
+struct Report {
+    /// The members whose requests are included, and those that did not answer.
+    nodes: Vec<String>,
+    missing: Vec<String>,
+    total: Row,
+    clients: Vec<Row>,
+    prefixes: Vec<Row>,
+}
+
+impl Top {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let report = endpoints::run(Call::Read, collect(&client))?;
+        match self.format.format() {
+            Format::Json | Format::Jsonl => {
+                output::data(serde_json::to_vec(&report).map_err(Failure::error)?)
+            }
+            Format::Table | Format::Raw => output::print(report.tables()),
+        }
+    }
+}
+
+/// Asks every member once, even if several endpoints lead to it. Fails only if none of them answers.
+async fn collect(client: &Client) -> Result<Report, Failure> {
+    let statuses = every_member::ask(client).await;
+    let mut members = BTreeMap::new();
+    for asked in &statuses {
+        let Ok(status) = &asked.status else { continue };
+        members.insert(status.node_id.clone(), Some(&asked.client));
+        for member in &status.members {
+            members.entry(member.node_id.clone()).or_insert(None);
+        }
+    }
+
+    let answers = join_all(members.values().map(|node| ask(*node))).await;
+    let (mut nodes, mut tops, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    for (node, answer) in members.into_keys().zip(answers) {
+        match answer {
+            Ok(top) => {
+                nodes.push(node);
+                tops.push(top);
+            }
+            Err(error) => failed.push((node, error)),
+        }
+    }
+    if tops.is_empty() {
+        // A refusal says more than the silence of another member.
+        let errors = failed.into_iter().map(|(_, error)| error);
+        let errors = errors.chain(statuses.into_iter().filter_map(|asked| asked.status.err()));
+        let error = errors.min_by_key(|error| matches!(error, Error::Unreachable { .. }));
+        return Err(error.unwrap_or_else(silent).into());
+    }
+
+    for (node, error) in &failed {
+        output::note(format_args!("the requests of {node} are missing: {error}"));
+    }
+    Ok(Report {
+        nodes,
+        missing: failed.into_iter().map(|(node, _)| node).collect(),
+        total: busiest(&tops, |top| std::slice::from_ref(&top.total)).pop().unwrap_or_default(),
+        clients: busiest(&tops, |top| &top.clients),
+        prefixes: busiest(&tops, |top| &top.prefixes),
+    })
+}
+
+fn silent() -> Error {
+    Error::Unreachable { why: "it does not answer".to_owned() }
+}
+
+async fn ask(node: Option<&Client>) -> Result<NodeTop, Error> {
+    let body = node.ok_or_else(silent)?.request(Method::GET, "/v1/top", String::new()).await?;
+    serde_json::from_slice(&body).map_err(|error| Error::Refused { message: error.to_string(), hint: None })
+}
+
+/// Adds up one list of all nodes. Returns the rows with the most requests.
+fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> {
+    let mut sums = BTreeMap::<&Name, [f64; 3]>::new();
+    for top in tops {
+        for counted in list(top) {
+            let [reads, writes, ms] = sums.entry(&counted.name).or_default();
+            *reads += counted.reads / top.seconds;
+            *writes += counted.writes / top.seconds;
+            *ms += counted.total_ms / top.seconds;
+        }
+    }
+
+    let rounded = |number: f64| (number * 100.0).round() / 100.0;
+    let row = |(name, [reads, writes, ms]): (&Name, [f64; 3])| Row {
+        name: name.clone(),
+        reads_per_second: rounded(reads),
+        writes_per_second: rounded(writes),
+        mean_ms: if ms > 0.0 { rounded(ms / (reads + writes)) } else { 0.0 },
+    };
+    let mut rows: Vec<Row> = sums.into_iter().map(row).collect();
+    let requests = |row: &Row| row.reads_per_second + row.writes_per_second;
+    rows.sort_by(|one, other| requests(other).total_cmp(&requests(one)));
+    rows.truncate(ROWS);
+    rows
+}
+
+impl Report {
+    fn tables(&self) -> String {
+        let head = |name| ["READS/S", "WRITES/S", "MEAN MS", name];
+        let clients = output::table(head("CLIENT"), self.clients.iter().chain([&self.total]).map(Row::cells));
+        let prefixes = output::table(head("PREFIX"), self.prefixes.iter().map(Row::cells));
+        format!("{clients}\n{prefixes}")
+    }
+}
+
+impl Row {
+    fn cells(&self) -> [String; 4] {
+        let name = match &self.name {
+            Name { address: Some(address), user: Some(user), .. } => format!("{address} ({user})"),
+            Name { address: Some(address), .. } => address.clone(),
+            Name { prefix: Some(prefix), .. } if prefix.is_empty() => "(all keys)".to_owned(),
+            Name { prefix: Some(prefix), .. } => prefix.clone(),
+            Name { .. } => "total".to_owned(),
+        };
+        let [reads, writes, ms] = [self.reads_per_second, self.writes_per_second, self.mean_ms]
+            .map(|number| format!("{number:.1}"));
+        [reads, writes, ms, output::cell(&name).into_owned()]
+    }
+}

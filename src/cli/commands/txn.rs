@@ -1,0 +1,351 @@
+//! `bellwether txn`: makes several changes at once, under conditions.
+
+mod conditions;
+
+use std::path::{Path, PathBuf};
+
+use bellwether_client::{
+    Client, KeyValue, LeaseId, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
+};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use futures::future::join_all;
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::cli::connect::aside;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::input::read_stdin;
+use crate::cli::ui::output::{self, Format, FormatArgs, shell};
+use crate::cli::{Exit, Failure, cannot, formats};
+use bellwether_http::without_mark;
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether txn --if-missing running/7 --delete tasks/7 --put running/7='\"host-1\"'
+  bellwether txn --if-revision stock=12 --put stock=7 --else-get stock
+
+If all conditions hold, all operations take effect at one revision, in the order of their flags. Otherwise \
+only those of the --else flags do, and the exit code is 4. Values are JSON, as for `bellwether put`.
+
+A file can have everything that POST /v1/txn takes, also keys that contain `=`:
+  {\"if\":[{\"key\":\"stock\",\"is\":\">\",\"version\":3}],\"then\":[{\"deletePrefix\":\"tmp/\"}]}";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Txn {
+    /// A file with the transaction in JSON; `-` is standard input
+    file: Option<PathBuf>,
+
+    #[command(flatten)]
+    parts: Parts,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// The conditions and operations of the flags, in their order.
+#[derive(Debug)]
+struct Parts(Vec<Part>);
+
+/// A condition or an operation, as `POST /v1/txn` takes it.
+#[derive(Clone, Debug)]
+struct Part {
+    list: &'static str,
+    json: String,
+}
+
+const IF: &str = "if";
+const THEN: &str = "then";
+const ELSE: &str = "else";
+
+/// The name of a flag, its value, its help, and the part that it adds.
+type Flag = (&'static str, &'static str, &'static str, fn(&str) -> Result<Part, String>);
+
+const FLAGS: [Flag; 10] = [
+    ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| {
+        with_value(text).map(|(key, value)| condition(key, &value.to_fields()))
+    }),
+    ("if-revision", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
+        with_revision(text).map(|(key, revision)| condition(key, &format!("\"revision\":{revision}")))
+    }),
+    ("if-exists", "KEY", "Only if the key exists", |key| Ok(condition(key, "\"exists\":true"))),
+    ("if-missing", "KEY", "Only if the key does not exist", |key| Ok(condition(key, "\"exists\":false"))),
+    ("put", "KEY=JSON", "Store a value", |text| put(THEN, text)),
+    ("delete", "KEY", "Delete a key", |key| Ok(operation(THEN, "delete", key))),
+    ("get", "KEY", "Read a key", |key| Ok(operation(THEN, "get", key))),
+    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| put(ELSE, text)),
+    ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(operation(ELSE, "delete", key))),
+    ("else-get", "KEY", "Otherwise, read a key", |key| Ok(operation(ELSE, "get", key))),
+];
+
+fn condition(key: &str, fields: &str) -> Part {
+    Part { list: IF, json: format!("{{\"key\":{},{fields}}}", json!(key)) }
+}
+
+fn operation(list: &'static str, name: &str, key: &str) -> Part {
+    Part { list, json: json!({ name: key }).to_string() }
+}
+
+/// Splits a text at its first `=`.
+fn split(text: &str) -> Result<(&str, &str), String> {
+    text.split_once('=').ok_or_else(|| "write the key, = and the value".to_owned())
+}
+
+fn with_value(text: &str) -> Result<(&str, Value), String> {
+    let (key, json) = split(text)?;
+    let not_json = |error| {
+        let example = format!("{key}=\"text\"");
+        format!("the value is {error}; a text needs quotes: {}", shell::word(&example))
+    };
+    Ok((key, Value::json(json).map_err(not_json)?))
+}
+
+fn with_revision(text: &str) -> Result<(&str, u64), String> {
+    let (key, revision) = split(text)?;
+    Ok((key, revision.parse().map_err(|_| format!("{revision:?} is no revision"))?))
+}
+
+fn put(list: &'static str, text: &str) -> Result<Part, String> {
+    let (key, value) = with_value(text)?;
+    Ok(Part { list, json: format!("{{\"put\":{},{}}}", json!(key), value.to_fields()) })
+}
+
+impl Args for Parts {
+    fn augment_args(command: Command) -> Command {
+        command.args(FLAGS.map(|(name, value, help, part)| {
+            let flag = Arg::new(name).long(name).value_name(value).help(help);
+            flag.action(ArgAction::Append).value_parser(part).conflicts_with("file")
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Parts {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let of_flag = |(name, ..): Flag| {
+            let places = matches.indices_of(name).into_iter().flatten();
+            places.zip(matches.get_many::<Part>(name).into_iter().flatten())
+        };
+        let mut parts: Vec<(usize, &Part)> = FLAGS.into_iter().flat_map(of_flag).collect();
+        parts.sort_by_key(|(place, _)| *place);
+        Ok(Self(parts.into_iter().map(|(_, part)| part.clone()).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Txn {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        let text = self.text()?;
+        let txn = Transaction::json(&text)
+            .map_err(|error| Failure::usage(format!("the transaction is {error}")))?;
+        endpoints::run(Call::Write, async {
+            let reply = client.txn(&txn, &WriteOptions::default()).await?;
+            print(&reply, self.format.format())?;
+            if let Ok(asked) = serde_json::from_str(&text) {
+                explain(&client, &asked, &reply).await;
+            }
+            match reply.succeeded {
+                true => Ok(()),
+                false => Err(Failure::new(Exit::PreconditionFailed, "the conditions do not hold")),
+            }
+        })
+    }
+
+    /// The transaction in JSON.
+    fn text(&self) -> Result<String, Failure> {
+        if let Some(file) = &self.file {
+            return read(file);
+        }
+        if self.parts.0.is_empty() {
+            return Err(Failure::usage("the transaction is empty").hint("add flags such as --put, or a file"));
+        }
+        let list = |name: &str| {
+            let parts = self.parts.0.iter().filter(|part| part.list == name);
+            format!("\"{name}\":[{}]", parts.map(|part| part.json.as_str()).collect::<Vec<_>>().join(","))
+        };
+        Ok(format!("{{{}}}", [IF, THEN, ELSE].map(list).join(",")))
+    }
+}
+
+fn read(file: &Path) -> Result<String, Failure> {
+    let bytes = match file.as_os_str() == "-" {
+        true => read_stdin()?,
+        false => std::fs::read(file).map_err(cannot("read", file))?,
+    };
+    let bytes = without_mark(bytes.into());
+    let json = formats::decode_file(&bytes).and_then(formats::json::check);
+    Ok(json
+        .map_err(|why| Failure::usage(format!("the transaction is not valid JSON: {why}")))?
+        .get()
+        .to_owned())
+}
+
+/// The parts of a transaction that notes are about.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Asked {
+    r#if: Vec<Box<RawValue>>,
+    then: Vec<Operation>,
+    r#else: Vec<Operation>,
+}
+
+#[derive(Deserialize)]
+struct Operation {
+    put: Option<String>,
+    lease: Option<LeaseId>,
+}
+
+/// Prints what the reply does not say: the conditions that failed, and the keys that lost their time to live.
+async fn explain(client: &Client, asked: &Asked, reply: &TxnReply) {
+    if !reply.succeeded {
+        conditions::failed(client, &asked.r#if, reply).await.iter().for_each(output::note);
+    }
+
+    let branch = if reply.succeeded { &asked.then } else { &asked.r#else };
+    let lost_ttl = async |operation: &Operation| {
+        let key = operation.put.as_ref().filter(|_| operation.lease.is_none())?;
+        aside::had_ttl(client, key, reply.revision?).await.then(|| aside::removed_ttl(key))
+    };
+    join_all(branch.iter().map(lost_ttl)).await.iter().flatten().for_each(output::note);
+}
+
+fn found(result: &OpReply) -> &[KeyValue] {
+    match result {
+        OpReply::Got(entry) => entry.as_slice(),
+        OpReply::GotPrefix(entries) => entries,
+        OpReply::Put | OpReply::Deleted(_) => &[],
+    }
+}
+
+fn print(reply: &TxnReply, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json | Format::Jsonl => output::done(output::cell(&as_json(reply))),
+        Format::Table => lines(reply).iter().try_for_each(output::done),
+        Format::Raw => {
+            let mut entries = reply.results.iter().flat_map(found);
+            entries.try_for_each(|entry| output::data(entry.value.plain()))
+        }
+    }
+}
+
+/// The results that say something, and after a success the revision.
+fn lines(reply: &TxnReply) -> Vec<String> {
+    let mut lines = Vec::new();
+    for result in &reply.results {
+        match result {
+            OpReply::Deleted(keys) => lines.push(format!("{} deleted", output::keys(*keys))),
+            OpReply::Got(None) => lines.push("key not found".to_owned()),
+            result => lines.extend(found(result).iter().map(output::key_value)),
+        }
+    }
+    if reply.succeeded {
+        lines.push(
+            reply.revision.map_or_else(|| "ok".to_owned(), |revision| format!("ok revision {revision}")),
+        );
+    }
+    lines
+}
+
+/// The reply with the names of the HTTP API, in one line.
+fn as_json(reply: &TxnReply) -> String {
+    let revision = json!(reply.revision);
+    let result = |result: &OpReply| match result {
+        OpReply::Put => format!("{{\"revision\":{revision}}}"),
+        OpReply::Deleted(keys) => format!("{{\"deleted\":{keys}}}"),
+        OpReply::Got(None) => "{\"exists\":false}".to_owned(),
+        OpReply::Got(Some(entry)) => entry.to_json(),
+        OpReply::GotPrefix(entries) => {
+            let entries: Vec<String> = entries.iter().map(KeyValue::to_json).collect();
+            format!("{{\"keys\":[{}]}}", entries.join(","))
+        }
+    };
+    let results: Vec<String> = reply.results.iter().map(result).collect();
+    format!(
+        "{{\"succeeded\":{},\"revision\":{revision},\"results\":[{}]}}",
+        reply.succeeded,
+        results.join(",")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use bellwether_client::{Compare, Is, Op};
+
+    use super::*;
+
+    fn transaction(arguments: &[&str]) -> Result<Transaction, Failure> {
+        let text = crate::cli::parse::<Txn>(arguments).expect("parses").text()?;
+        Ok(Transaction::json(&text).expect("a transaction"))
+    }
+
+    #[test]
+    fn flags_keep_their_order() {
+        let flags = [
+            "--put",
+            "b=\"x=y\"",
+            "--if-revision",
+            "a=4",
+            "--delete",
+            "a",
+            "--put",
+            "c=1.00",
+            "--else-get",
+            "a",
+            "--if-missing",
+            "b",
+        ];
+        let expected = Transaction::new()
+            .when(Compare::revision("a", Is::Equal, 4))
+            .when(Compare::missing("b"))
+            .then(Op::put("b", Value::string("x=y")))
+            .then(Op::delete("a"))
+            .then(Op::put("c", Value::Json("1.00".to_owned())))
+            .otherwise(Op::get("a"));
+        assert_eq!(transaction(&flags).expect("a transaction"), expected);
+        assert_eq!(transaction(&[]).expect_err("empty").exit(), Exit::Usage);
+    }
+
+    #[test]
+    fn a_mistake_is_a_usage_error() {
+        for (arguments, says) in [
+            (&["--put", "name=Alice"][..], "name=\"text\""),
+            (&["--put", "name"][..], "the key, = and the value"),
+            (&["--if-revision", "name=x"][..], "no revision"),
+            (&["file", "--delete", "name"][..], "cannot be used with"),
+        ] {
+            let error = crate::cli::parse::<Txn>(arguments).expect_err(says).to_string();
+            assert!(error.contains(says), "{error}");
+        }
+    }
+
+    #[test]
+    fn results_are_told_in_their_order() {
+        let entry = KeyValue {
+            key: "a".into(),
+            value: Value::Json("1".to_owned()),
+            revision: 4,
+            create_revision: 4,
+            version: 1,
+            lease: None,
+        };
+        let results =
+            vec![OpReply::Put, OpReply::Deleted(1), OpReply::Got(None), OpReply::GotPrefix(vec![entry])];
+        let reply = TxnReply { succeeded: true, revision: Some(9), results, is_replay: false };
+        assert_eq!(lines(&reply), ["1 key deleted", "key not found", "a  1", "ok revision 9"]);
+        let json: serde_json::Value = serde_json::from_str(&as_json(&reply)).expect("JSON");
+        assert_eq!(json["results"][0], json!({"revision": 9}));
+        assert_eq!(json["results"][3]["keys"][0]["value"], 1);
+    }
+}

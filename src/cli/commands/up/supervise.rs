@@ -1,0 +1,415 @@
+//! The loop that knows the state of every node and changes it.
+//!
+//! Events come from four sources: processes that end, orders from another terminal, a new leader, and
+//! signals. The loop handles one event at a time, so no lock is needed.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use bellwether_client::{Client, Tls};
+use http::Method;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::child::{self, Ended, Order};
+use super::event_log::{Hints, Terminal, what_to_try};
+use super::plan::{NodeSpec, Plan};
+use super::watch::{self, Leads};
+use crate::cli::Failure;
+use crate::cli::local::control::{self, Asked, DEFAULT_DIR};
+use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
+use bellwether_lab::Laboratory;
+
+/// How long a start or a restart waits for the node. Without a majority it will not be ready.
+const READY_WITHIN: Duration = Duration::from_secs(10);
+const READY_POLL: Duration = Duration::from_millis(50);
+
+/// One node, and its process if it runs.
+struct Slot {
+    spec: NodeSpec,
+    /// `Some` while the process runs.
+    orders: Option<mpsc::UnboundedSender<Order>>,
+    paused: bool,
+    /// The end of the process was requested, so it is no failure.
+    expected: bool,
+    /// The node has left the cluster.
+    removed: bool,
+    /// Start the node again when its process has ended.
+    restart: bool,
+    /// Delete the node's data before the restart.
+    wipe: bool,
+    /// The clients that wait for the end of the process, or for its restart.
+    waiting: Vec<oneshot::Sender<Reply>>,
+}
+
+impl Slot {
+    fn new(spec: NodeSpec) -> Self {
+        Self {
+            spec,
+            orders: None,
+            paused: false,
+            expected: false,
+            removed: false,
+            restart: false,
+            wipe: false,
+            waiting: Vec::new(),
+        }
+    }
+
+    fn process(&self) -> NodeProcess {
+        let state = match (&self.orders, self.paused) {
+            (None, _) => ProcessState::Ended,
+            (Some(_), true) => ProcessState::Paused,
+            (Some(_), false) => ProcessState::Running,
+        };
+        NodeProcess { node_id: self.spec.name.clone(), url: self.spec.url.clone(), state }
+    }
+}
+
+struct Supervisor {
+    plan: Plan,
+    client: Client,
+    terminal: Terminal,
+    slots: Vec<Slot>,
+    ended: mpsc::UnboundedSender<Ended>,
+    /// Says whether the examples have been printed.
+    introduced: bool,
+    hints: Hints,
+    lab: Option<Laboratory>,
+}
+
+/// Starts the cluster and runs it until a signal, or until all nodes have ended by themselves.
+pub async fn run(plan: Plan) -> Result<(), Failure> {
+    let (terminal, printing) = Terminal::new(plan.shows_time);
+    let printing = tokio::spawn(printing);
+    let outcome = supervise(plan, &terminal).await;
+    terminal.close();
+    // The caller prints a failure after the last line of the cluster.
+    let _ = printing.await;
+    outcome
+}
+
+async fn supervise(plan: Plan, terminal: &Terminal) -> Result<(), Failure> {
+    let listener = control::open(&plan.dir)?;
+    let mut stop = Stop::new().map_err(|error| Failure::error(format!("cannot handle signals: {error}")))?;
+    let client = Client::with(
+        plan.nodes.iter().map(|node| &node.url),
+        None,
+        &Tls { ca: plan.ca.clone(), ..Tls::default() },
+    )?;
+    announce(&plan, terminal);
+    let (ended, mut ends) = mpsc::unbounded_channel();
+    let (asked, mut questions) = mpsc::unbounded_channel();
+    let (news, mut leaders) = mpsc::unbounded_channel();
+    let dir = plan.dir.clone();
+    let mut supervisor = Supervisor::new(plan, client.clone(), ended, terminal.clone());
+    supervisor.start_all()?;
+    tokio::spawn(control::serve(listener, asked));
+    tokio::spawn(watch::run(client, news));
+    let outcome = loop {
+        tokio::select! {
+            biased;
+            () = stop.asked() => break Ok(()),
+            Some(end) = ends.recv() => {
+                supervisor.on_end(end);
+                if supervisor.is_lost() {
+                    break Err(Failure::error("all nodes have ended").hint("their last log lines above show the reason"));
+                }
+            }
+            Some(question) = questions.recv() => supervisor.on_question(question).await,
+            Some(leads) = leaders.recv() => supervisor.on_leader(&leads),
+        }
+    };
+    supervisor.stop_all(&mut ends, &mut stop).await;
+    terminal.say(&format!("Stopped. The data is in {}; the next `up` continues with it.", dir.display()));
+    outcome
+}
+
+/// The path relative to the current directory, if it is below it.
+fn from_here(path: &Path) -> String {
+    let here = std::env::current_dir().ok();
+    here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).display().to_string()
+}
+
+fn announce(plan: &Plan, terminal: &Terminal) {
+    let (count, verb) = (plan.nodes.len(), if plan.resumed { "Continuing with" } else { "Starting" });
+    let ports: Vec<String> = plan.nodes.iter().map(|node| node.port.to_string()).collect();
+    let nodes = if count == 1 { "node" } else { "nodes" };
+    terminal.say(&format!(
+        "{verb} {count} {nodes} on ports {}; data in {}",
+        ports.join(", "),
+        plan.dir.display()
+    ));
+}
+
+/// SIGINT and SIGTERM, which have the same effect.
+struct Stop {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Stop {
+    fn new() -> std::io::Result<Self> {
+        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    async fn asked(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+impl Supervisor {
+    fn new(plan: Plan, client: Client, ended: mpsc::UnboundedSender<Ended>, terminal: Terminal) -> Self {
+        let default = Path::new(DEFAULT_DIR).canonicalize().is_ok_and(|default| default == plan.dir);
+        let data_dir = (!default).then(|| plan.dir.display().to_string());
+        let hints = Hints { data_dir, ca: plan.ca.as_deref().map(from_here) };
+        let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
+        let lab = plan
+            .has_lab()
+            .then(|| Laboratory::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
+        Self { plan, client, terminal, slots, ended, introduced: false, hints, lab }
+    }
+
+    fn start_all(&mut self) -> Result<(), Failure> {
+        (0..self.slots.len()).try_for_each(|index| self.start(index)).map_err(Failure::error)
+    }
+
+    fn start(&mut self, index: usize) -> Result<(), String> {
+        let slot = &mut self.slots[index];
+        let lesson_flags = self.lab.as_ref().map(Laboratory::serve_flags).unwrap_or_default();
+        let started =
+            child::start(index, &slot.spec.with_flags(&lesson_flags), self.ended.clone(), &self.terminal);
+        let orders = started.map_err(|error| format!("cannot start {}: {error}", slot.spec.name))?;
+        slot.orders = Some(orders);
+        (slot.paused, slot.expected, slot.restart) = (false, false, false);
+        Ok(())
+    }
+
+    fn on_end(&mut self, end: Ended) {
+        let slot = &mut self.slots[end.index];
+        slot.orders = None;
+        let text = format!("{} {}", slot.spec.name, child::describe(&end.status));
+        self.terminal.say_of(end.at, &text);
+        let (waiting, restart) = (std::mem::take(&mut slot.waiting), slot.restart);
+        let wipes = std::mem::take(&mut slot.wipe);
+        let wiped = if wipes { wipe(&slot.spec) } else { Ok("") };
+        let done = wiped.and_then(|wiped| match restart {
+            true => self.start(end.index).map(|()| format!("{text}{wiped} and was started again")),
+            false => Ok(text),
+        });
+        self.send_replies(waiting, end.index, done, restart && !wipes);
+    }
+
+    /// Answers at once, or when a started node is ready, so that the user's next command finds it serving.
+    fn send_replies(
+        &self,
+        waiting: Vec<oneshot::Sender<Reply>>,
+        index: usize,
+        done: Result<String, String>,
+        when_ready: bool,
+    ) {
+        let send = |reply: Reply| waiting.into_iter().for_each(|waiting| drop(waiting.send(reply.clone())));
+        let text = match done {
+            Ok(text) if when_ready => text,
+            done => return send(done.map(Done::from)),
+        };
+        let (client, url) = (self.client.clone(), self.slots[index].spec.url.clone());
+        tokio::spawn(async move {
+            let text = match unready(&client, &url).await {
+                Some(why) => format!("{text}, but is {why}"),
+                None => text,
+            };
+            send(Ok(text.into()));
+        });
+    }
+
+    /// Whether no node runs, and at least one ended by itself, so that there is nothing left to supervise. If
+    /// all nodes were stopped from another terminal, they may be started again.
+    fn is_lost(&self) -> bool {
+        self.slots.iter().all(|slot| slot.orders.is_none()) && self.slots.iter().any(|slot| !slot.expected)
+    }
+
+    async fn on_question(&mut self, Asked { request, reply }: Asked) {
+        match request.action {
+            NodeAction::Add => {
+                let done = self.add();
+                return self.send_replies(vec![reply], self.slots.len() - 1, done, request.awaits_ready);
+            }
+            NodeAction::List => return drop(reply.send(Ok(self.list()))),
+            NodeAction::Play | NodeAction::Label | NodeAction::Judge => {
+                let Some(lab) = &self.lab else {
+                    return drop(reply.send(Err("this needs `bellwether up --lab`".to_owned())));
+                };
+                return match request.action {
+                    NodeAction::Play => lab.play(&request.node, reply),
+                    NodeAction::Label => lab.label(&request.node, reply),
+                    _ => drop(reply.send(Ok(lab.findings()))),
+                };
+            }
+            _ => {}
+        }
+        let there = |slot: &&Slot| !slot.removed;
+        let Some(index) = self.slots.iter().position(|slot| there(&slot) && slot.spec.name == request.node)
+        else {
+            let names: Vec<&str> =
+                self.slots.iter().filter(there).map(|slot| slot.spec.name.as_str()).collect();
+            let text = format!("unknown node {}; the nodes are {}", request.node, names.join(", "));
+            return drop(reply.send(Err(text)));
+        };
+        if request.action == NodeAction::Remove {
+            return drop(reply.send(self.remove(index).await));
+        }
+        let slot = &mut self.slots[index];
+        let name = slot.spec.name.clone();
+        let done = match (request.action, &slot.orders) {
+            (NodeAction::Wipe, None) => wipe(&slot.spec)
+                .and_then(|_| self.start(index).map(|()| format!("{name} lost its data and was started"))),
+            (NodeAction::Start | NodeAction::Restart, None) => {
+                self.start(index).map(|()| format!("{name} was started"))
+            }
+            (NodeAction::Start, Some(_)) => Err(format!("{name} is already running")),
+            (_, None) => Err(format!("{name} is not running; start it with `bellwether node start {name}`")),
+            (NodeAction::Resume, Some(_)) if !slot.paused => Err(format!("{name} is not paused")),
+            (NodeAction::Pause, Some(_)) if slot.paused => Err(format!("{name} is already paused")),
+            (NodeAction::Pause | NodeAction::Resume, Some(orders)) => {
+                let (order, word) = match request.action {
+                    NodeAction::Pause => (Order::Pause, "paused"),
+                    _ => (Order::Resume, "resumed"),
+                };
+                slot.paused = order == Order::Pause;
+                send(orders, order);
+                self.terminal.say(&format!("{name} {word}"));
+                Ok(format!("{name} {word}"))
+            }
+            (action, Some(orders)) => {
+                let is_sudden = matches!(action, NodeAction::Kill | NodeAction::Wipe);
+                send(orders, if is_sudden { Order::Kill } else { Order::Stop });
+                slot.expected = true;
+                slot.restart = matches!(action, NodeAction::Restart | NodeAction::Wipe);
+                slot.wipe = action == NodeAction::Wipe;
+                return slot.waiting.push(reply);
+            }
+        };
+        let when_ready = match request.action {
+            // Without a majority, the user's next command is the one that starts another node.
+            NodeAction::Start => request.awaits_ready && self.majority_runs(),
+            action => action == NodeAction::Restart,
+        };
+        self.send_replies(vec![reply], index, done, when_ready);
+    }
+
+    fn majority_runs(&self) -> bool {
+        let members = self.slots.iter().filter(|slot| !slot.removed);
+        members.clone().filter(|slot| slot.orders.is_some() && !slot.paused).count() > members.count() / 2
+    }
+
+    /// All nodes that have not left the cluster.
+    fn list(&self) -> Done {
+        let nodes: Vec<NodeProcess> =
+            self.slots.iter().filter(|slot| !slot.removed).map(Slot::process).collect();
+        let line = |node: &NodeProcess| format!("{}  {:<7}  {}", node.node_id, node.state.as_str(), node.url);
+        Done { text: nodes.iter().map(line).collect::<Vec<_>>().join("\n"), nodes, ..Done::default() }
+    }
+
+    fn add(&mut self) -> Result<String, String> {
+        let spec = self.plan.add().map_err(|failure| failure.to_string())?;
+        let (name, url) = (spec.name.clone(), spec.url.clone());
+        self.slots.push(Slot::new(spec));
+        self.start(self.slots.len() - 1)?;
+        Ok(format!("{name} joins at {url}; `bellwether member list` shows when it votes"))
+    }
+
+    async fn remove(&mut self, index: usize) -> Reply {
+        let name = self.slots[index].spec.name.clone();
+        let path = format!("/v1/members/{name}");
+        let removed = self.client.request(Method::DELETE, &path, String::new()).await;
+        removed.map_err(|error| error.to_string())?;
+        self.plan.forget(&name).map_err(|failure| failure.to_string())?;
+        let slot = &mut self.slots[index];
+        (slot.removed, slot.expected) = (true, true);
+        if let Some(orders) = &slot.orders {
+            send(orders, Order::Stop);
+        }
+        Ok(format!("{name} is no longer a member; its data is still there").into())
+    }
+
+    fn on_leader(&mut self, leads: &Leads) {
+        let place = |slot: &Slot| (slot.spec.name.clone(), slot.spec.port);
+        let Some(leader) = self.slots.iter().find(|slot| slot.spec.name == leads.name).map(place) else {
+            return;
+        };
+        if self.introduced {
+            let (name, port) = leader;
+            let text =
+                format!("{name} leads now (term {}): {}://localhost:{port}", leads.term, self.hints.scheme());
+            return self.terminal.say(&text);
+        }
+        self.introduced = true;
+        let follower =
+            self.slots.iter().find(|slot| slot.orders.is_some() && slot.spec.name != leads.name).map(place);
+        let follower = follower.as_ref().map(|(name, port)| (name.as_str(), *port));
+        self.terminal.say(&format!("{} leads (term {}). In another terminal:", leader.0, leads.term));
+        self.terminal.plain(&what_to_try((&leader.0, leader.1), follower, &self.hints));
+        let page = format!("{}://localhost:{}", self.hints.scheme(), leader.1);
+        self.terminal.say(&match self.lab {
+            Some(_) => format!("The lessons are at {page}/#lab"),
+            None => format!("The web page is at {page}"),
+        });
+    }
+
+    /// Lets every node drain. A second signal kills the remaining nodes.
+    async fn stop_all(&mut self, ends: &mut mpsc::UnboundedReceiver<Ended>, stop: &mut Stop) {
+        self.terminal.say("Stopping all nodes (press Ctrl-C again to kill them)");
+        self.order_all(Order::Stop);
+        while self.slots.iter().any(|slot| slot.orders.is_some()) {
+            tokio::select! {
+                biased;
+                () = stop.asked() => self.order_all(Order::Kill),
+                Some(end) = ends.recv() => {
+                    self.slots[end.index].restart = false;
+                    self.on_end(end);
+                }
+            }
+        }
+    }
+
+    fn order_all(&self, order: Order) {
+        self.slots.iter().filter_map(|slot| slot.orders.as_ref()).for_each(|orders| send(orders, order));
+    }
+}
+
+/// Waits until the node is ready. If this takes too long, returns the reason.
+async fn unready(client: &Client, url: &str) -> Option<String> {
+    let end = Instant::now() + READY_WITHIN;
+    loop {
+        let why = match client.readiness_of(url).await {
+            Ok(Ok(_)) => return None,
+            Ok(Err(why)) => why,
+            Err(error) => format!("not ready: {error}"),
+        };
+        if Instant::now() > end {
+            return Some(why);
+        }
+        tokio::time::sleep(READY_POLL).await;
+    }
+}
+
+/// Deletes the data of a node whose process has ended.
+fn wipe(spec: &NodeSpec) -> Result<&'static str, String> {
+    match std::fs::remove_dir_all(&spec.data_dir) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(format!("cannot delete the data of {} in {}: {error}", spec.name, spec.data_dir.display()))
+        }
+        _ => Ok(", lost its data"),
+    }
+}
+
+/// Sends an order. A process that has just ended takes no orders, and its end will be reported.
+fn send(orders: &mpsc::UnboundedSender<Order>, order: Order) {
+    let _ = orders.send(order);
+}

@@ -1,0 +1,56 @@
+//! `bellwether upgrade`: shows whether an upgrade can still be rolled back, and finishes it.
+
+use bellwether_client::{Client, LogFormat};
+use clap::Subcommand;
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::log_format::describe;
+use crate::cli::ui::output;
+
+#[derive(Debug, clap::Args)]
+pub struct Upgrade {
+    #[command(subcommand)]
+    action: UpgradeAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum UpgradeAction {
+    /// Show the format of the cluster's log, and whether a rollback is still possible
+    Status,
+    /// Use the newest format, once all members run the new version. This ends the possibility of a rollback
+    Finish,
+}
+
+impl Upgrade {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = self.endpoints.client()?;
+        match self.action {
+            UpgradeAction::Status => output::line(describe(endpoints::run(Call::Read, format(&client))?)),
+            UpgradeAction::Finish => output::done(describe(endpoints::run(Call::Write, finish(&client))?)),
+        }
+    }
+}
+
+async fn format(client: &Client) -> Result<LogFormat, Failure> {
+    let older = || Failure::error("the leader runs an older version").hint("upgrade all members first");
+    client.log_format().await?.ok_or_else(older)
+}
+
+async fn finish(client: &Client) -> Result<LogFormat, Failure> {
+    let before = format(client).await?;
+    if !before.rollback_possible {
+        return Ok(before);
+    }
+    if before.read_by_all < before.newest {
+        let failure =
+            Failure::error(format!("not all members are known to read log format {}", before.newest));
+        return Err(failure
+            .hint("upgrade and start all members first; `bellwether member list` shows their versions"));
+    }
+    client.finish_upgrade().await?;
+    format(client).await
+}

@@ -1,0 +1,306 @@
+//! `bellwether auth`, `user` and `role`: permissions, in etcd's terms.
+//!
+//! These commands call etcd's Auth service through its JSON gateway, so they work with any node.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD as BASE64;
+use bellwether_client::Client;
+use clap::{Subcommand, ValueEnum};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::cli::Failure;
+use crate::cli::connect::endpoints::{self, Call, Endpoints, ROOT};
+use crate::cli::ui::input::new_password;
+use crate::cli::ui::output;
+use bellwether_node::session::ops::KeyRange;
+
+/// Turn authentication on or off
+#[derive(Debug, clap::Args)]
+pub struct Auth {
+    #[command(subcommand)]
+    action: AuthAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum AuthAction {
+    /// Turn authentication on, and create the user root if it is missing
+    Enable,
+    /// Turn authentication off
+    Disable,
+    /// Show whether authentication is on
+    Status,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct User {
+    #[command(subcommand)]
+    action: UserAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserAction {
+    /// List all users
+    #[command(alias = "ls")]
+    List,
+    /// List the roles of a user
+    Get { user: String },
+    /// Add a user. The password is read from the terminal or from standard input
+    Add {
+        user: String,
+        /// Add a user without a password, who can log in only with a certificate
+        #[arg(long)]
+        no_password: bool,
+    },
+    /// Delete a user
+    Delete { user: String },
+    /// Change the password of a user. All earlier logins expire
+    Passwd { user: String },
+    /// Grant a role to a user
+    GrantRole { user: String, role: String },
+    /// Revoke a role from a user
+    RevokeRole { user: String, role: String },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Role {
+    #[command(subcommand)]
+    action: RoleAction,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+#[derive(Debug, Subcommand)]
+enum RoleAction {
+    /// List all roles
+    #[command(alias = "ls")]
+    List,
+    /// List the permissions of a role
+    Get { role: String },
+    /// Add a role. It has no permissions yet
+    Add { role: String },
+    /// Delete a role, and revoke it from all users
+    Delete { role: String },
+    /// Grant a role the permission to read or write keys
+    GrantPermission {
+        role: String,
+        kind: Kind,
+        #[command(flatten)]
+        keys: Keys,
+    },
+    /// Revoke a permission from a role. Name the same keys as when it was granted
+    RevokePermission {
+        role: String,
+        #[command(flatten)]
+        keys: Keys,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    Read,
+    Write,
+    Readwrite,
+}
+
+#[derive(Debug, clap::Args)]
+struct Keys {
+    /// The key, or the first key of a range
+    key: String,
+    /// The end of the range. This key itself is not included
+    #[arg(conflicts_with_all = ["prefix", "from_key"])]
+    range_end: Option<String>,
+    /// All keys with the prefix KEY
+    #[arg(long, conflicts_with = "from_key")]
+    prefix: bool,
+    /// KEY and all keys after it
+    #[arg(long)]
+    from_key: bool,
+}
+
+impl Keys {
+    /// Both ends of the range, as etcd's calls expect them.
+    fn range(&self) -> (String, String) {
+        let from_here = || vec![0];
+        let end = match &self.range_end {
+            Some(end) => end.clone().into_bytes(),
+            None if self.from_key => from_here(),
+            None if self.prefix => {
+                KeyRange::end_of_prefix(self.key.as_bytes()).map_or_else(from_here, |end| end.to_vec())
+            }
+            None => Vec::new(),
+        };
+        // An empty key means the smallest key.
+        let key = if self.key.is_empty() { vec![0] } else { self.key.clone().into_bytes() };
+        (BASE64.encode(key), BASE64.encode(end))
+    }
+}
+
+/// Sends a call to the Auth service.
+fn call(client: &Client, path: &str, body: &Value) -> Result<Value, Failure> {
+    let (path, body) = (format!("/v3/auth/{path}"), body.to_string());
+    let answer = endpoints::request(Call::Write, client.call(&path, body))?;
+    serde_json::from_slice(&answer)
+        .map_err(|error| Failure::error(format!("the reply is not valid JSON: {error}")))
+}
+
+/// Sends a call that changes something, and prints what was done.
+fn change(client: &Client, path: &str, body: &Value, done: &str) -> Result<(), Failure> {
+    call(client, path, body)?;
+    output::done(done)
+}
+
+/// Prints the strings of a field, one per line. An answer leaves out a field that is empty.
+fn print_all(answer: &Value, field: &str) -> Result<(), Failure> {
+    let mut all = answer[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+    all.try_for_each(|name| output::line(output::cell(name)))
+}
+
+impl Auth {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = &self.endpoints.client()?;
+        match self.action {
+            AuthAction::Enable => {
+                let has_root = |answer: &Value, field: &str| {
+                    answer[field].as_array().into_iter().flatten().any(|name| name == ROOT)
+                };
+                if !has_root(&call(client, "user/list", &json!({}))?, "users") {
+                    let password = new_password(ROOT)?;
+                    call(client, "user/add", &json!({"name": ROOT, "password": password}))?;
+                }
+                if !has_root(&call(client, "user/get", &json!({"name": ROOT}))?, "roles") {
+                    call(client, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
+                }
+                change(client, "enable", &json!({}), "Authentication is on. Log in with --user root")
+            }
+            AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
+            AuthAction::Status => {
+                let status = call(client, "status", &json!({}))?;
+                output::line(if status["enabled"] == true { "enabled" } else { "disabled" })
+            }
+        }
+    }
+}
+
+impl User {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = &self.endpoints.client()?;
+        match self.action {
+            UserAction::List => print_all(&call(client, "user/list", &json!({}))?, "users")?,
+            UserAction::Get { user } => {
+                print_all(&call(client, "user/get", &json!({"name": user}))?, "roles")?;
+            }
+            UserAction::Add { user, no_password } => {
+                let password = if no_password { String::new() } else { new_password(&user)? };
+                let body =
+                    json!({"name": user, "password": password, "options": {"no_password": no_password}});
+                change(client, "user/add", &body, &format!("User {user} added"))?;
+            }
+            UserAction::Delete { user } => {
+                change(client, "user/delete", &json!({"name": user}), &format!("User {user} deleted"))?;
+            }
+            UserAction::Passwd { user } => {
+                let body = json!({"name": user, "password": new_password(&user)?});
+                change(client, "user/changepw", &body, &format!("The password of user {user} was changed"))?;
+            }
+            UserAction::GrantRole { user, role } => {
+                let done = format!("Role {role} granted to user {user}");
+                change(client, "user/grant", &json!({"user": user, "role": role}), &done)?;
+            }
+            UserAction::RevokeRole { user, role } => {
+                let done = format!("Role {role} revoked from user {user}");
+                change(client, "user/revoke", &json!({"name": user, "role": role}), &done)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Permission {
+    #[serde(rename = "permType")]
+    kind: Option<String>,
+    key: String,
+    range_end: String,
+}
+
+impl Permission {
+    /// The permission as text for people.
+    fn line(&self) -> String {
+        let decoded = |text: &str| BASE64.decode(text).unwrap_or_default();
+        let shown = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
+        let (key, end) = (decoded(&self.key), decoded(&self.range_end));
+        let kind = self.kind.as_deref().unwrap_or("READ").to_lowercase();
+        let keys = match end.as_slice() {
+            [] => shown(&key),
+            [0] if key.as_slice() <= [0].as_slice() => "every key".to_owned(),
+            [0] => format!("{} and all after it", shown(&key)),
+            end if KeyRange::end_of_prefix(&key).is_some_and(|prefix_end| prefix_end == end) => {
+                format!("{}*", shown(&key))
+            }
+            end => format!("{} up to {}", shown(&key), shown(end)),
+        };
+        format!("{kind:<9} {keys}")
+    }
+}
+
+impl Role {
+    pub fn run(self) -> Result<(), Failure> {
+        let client = &self.endpoints.client()?;
+        match self.action {
+            RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles")?,
+            RoleAction::Get { role } => {
+                let mut answer = call(client, "role/get", &json!({"role": role}))?;
+                let permissions: Vec<Permission> =
+                    serde_json::from_value(answer["perm"].take()).unwrap_or_default();
+                permissions
+                    .iter()
+                    .try_for_each(|permission| output::line(output::cell(&permission.line())))?;
+            }
+            RoleAction::Add { role } => {
+                change(client, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
+            }
+            RoleAction::Delete { role } => {
+                change(client, "role/delete", &json!({"role": role}), &format!("Role {role} deleted"))?;
+            }
+            RoleAction::GrantPermission { role, kind, keys } => {
+                let (key, range_end) = keys.range();
+                let kind = format!("{kind:?}").to_uppercase();
+                let permission = json!({"permType": kind, "key": key, "range_end": range_end});
+                let done = format!("Permission granted to role {role}");
+                change(client, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
+            }
+            RoleAction::RevokePermission { role, keys } => {
+                let (key, range_end) = keys.range();
+                let body = json!({"role": role, "key": key, "range_end": range_end});
+                change(client, "role/revoke", &body, &format!("Permission revoked from role {role}"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_are_said_in_words() {
+        let line = |key: &str, end: &[u8]| {
+            Permission { kind: None, key: BASE64.encode(key), range_end: BASE64.encode(end) }.line()
+        };
+        assert_eq!(line("a", b""), "read      a");
+        assert_eq!(line("a/", b"a0"), "read      a/*");
+        assert_eq!(line("a", b"c"), "read      a up to c");
+        assert_eq!(line("a", &[0]), "read      a and all after it");
+        assert_eq!(line("", &[0]), "read      every key");
+    }
+}

@@ -1,0 +1,401 @@
+//! The parts that all client commands share: the nodes of the cluster, the user, the time to wait, and a call
+//! that a signal can interrupt.
+
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bellwether_client::{
+    Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
+};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::cli::child::Signals;
+use crate::cli::connect::at::AtArgs;
+use crate::cli::connect::context::{Context, Logins, nodes_of_up};
+use crate::cli::ui::{complete, input};
+use crate::cli::{Exit, Failure};
+use bellwether_base::types::Ack;
+
+/// The name of the user and of the role that may do everything.
+pub const ROOT: &str = "root";
+/// The ports of `bellwether up` and of the course chapter's cluster, then the port of a single node.
+const DEFAULT_ENDPOINTS: &str =
+    "http://127.0.0.1:4001,http://127.0.0.1:4002,http://127.0.0.1:4003,http://127.0.0.1:4000";
+
+/// In the container of a node, one of the usual ports may serve only health checks and metrics.
+fn default_endpoints() -> String {
+    let probes = std::env::var("BELLWETHER_LISTEN_METRICS_URLS").unwrap_or_default();
+    let port = |url: &str| url.trim().trim_end_matches('/').rsplit(':').next().map(str::to_owned);
+    let serves_clients = |url: &&str| probes.split(',').all(|probe| port(probe) != port(url));
+    DEFAULT_ENDPOINTS.split(',').filter(serves_clients).collect::<Vec<_>>().join(",")
+}
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Endpoints {
+    /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
+    /// context, or the nodes of `bellwether up`]
+    #[arg(long, env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true)]
+    pub endpoint: Option<String>,
+
+    #[command(flatten)]
+    pub identity: Identity,
+}
+
+/// The identity of the client, and the certificates that it accepts.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Identity {
+    /// The name of a cluster in bellwether.toml
+    #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, add = complete::contexts())]
+    pub context: Option<String>,
+
+    /// Log in as this user. Asks for the password unless --password-file is set
+    #[arg(long = "user", env = "BELLWETHER_USER", value_name = "NAME", global = true)]
+    pub login: Option<String>,
+
+    /// Read the password from this file; `-` is standard input
+    #[arg(long, env = "BELLWETHER_PASSWORD_FILE", value_name = "FILE", global = true)]
+    pub password_file: Option<PathBuf>,
+
+    /// The CA certificates to trust, in PEM [default: those of the system]
+    #[arg(long, env = "BELLWETHER_CACERT", value_name = "FILE", global = true)]
+    pub cacert: Option<PathBuf>,
+
+    /// Your client certificate, in PEM
+    #[arg(long, env = "BELLWETHER_CERT", value_name = "FILE", global = true)]
+    pub cert: Option<PathBuf>,
+
+    /// The private key of your client certificate, in PEM
+    #[arg(long = "key", env = "BELLWETHER_KEY", value_name = "FILE", global = true)]
+    pub cert_key: Option<PathBuf>,
+
+    /// Do not verify the nodes' certificates. Only for tests
+    #[arg(long, global = true)]
+    pub insecure_skip_tls_verify: bool,
+}
+
+/// Everything that is needed to connect to a cluster.
+pub struct Access {
+    /// Complete URLs, with scheme and port.
+    pub urls: Vec<String>,
+    /// The user's name and password.
+    pub password: Option<(String, String)>,
+    /// The token of an earlier login.
+    pub token: Option<String>,
+    pub tls: Tls,
+}
+
+impl Access {
+    pub fn client(&self) -> Result<Client, Failure> {
+        let token = || self.token.clone().map(Login::Token);
+        let password = self.password.clone().map(|(name, password)| Login::Password { name, password });
+        Ok(Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?)
+    }
+
+    /// Exchanges the password for a token. Returns the user's name and the token.
+    pub async fn log_in(&self) -> Result<Option<(String, String)>, Failure> {
+        let Some((user, password)) = &self.password else { return Ok(None) };
+        let nobody = Client::with(&self.urls, None, &self.tls)?;
+        let body = json!({"name": user, "password": password}).to_string();
+        let answer: Value = serde_json::from_slice(&nobody.call("/v3/auth/authenticate", body).await?)
+            .map_err(Failure::error)?;
+        let token = answer["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
+        Ok(Some((user.clone(), token.to_owned())))
+    }
+}
+
+impl Endpoints {
+    pub fn client(&self) -> Result<Client, Failure> {
+        self.access()?.client()
+    }
+
+    pub fn access(&self) -> Result<Access, Failure> {
+        self.identity.access(self.endpoint.as_deref(), &default_endpoints())
+    }
+
+    /// The URLs of the nodes. Asks for no password.
+    pub fn urls(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.identity.nodes(self.endpoint.as_deref(), &default_endpoints())?.0)
+    }
+}
+
+impl Identity {
+    /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any, and no `bellwether up` has
+    /// run in this directory.
+    pub fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
+        let (urls, tls, context) = self.nodes(endpoints, otherwise)?;
+        let file = self.password_file.clone().or(context.password_file);
+        let saved = Logins::read()?.find(&urls).cloned();
+        let (mut password, mut token) = (None, None);
+        match (self.login.clone().or(context.user), saved) {
+            (None, saved) => token = saved.map(|saved| saved.token),
+            (Some(name), Some(saved)) if file.is_none() && self.login.is_none() && saved.user == name => {
+                token = Some(saved.token);
+            }
+            (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
+        }
+        Ok(Access { urls, password, token, tls })
+    }
+
+    /// The URLs of the nodes, the way to connect to them, and the context that says who the user is there.
+    fn nodes(
+        &self,
+        endpoints: Option<&str>,
+        otherwise: &str,
+    ) -> Result<(Vec<String>, Tls, Context), Failure> {
+        // The credentials of a context are only for the nodes of this context, unless the user names the
+        // context.
+        let context = match (&self.context, endpoints) {
+            (None, Some(_)) => None,
+            (name, _) => Context::find(name.as_deref())?,
+        };
+        let mut context = context.unwrap_or_default();
+        let certificate =
+            match (self.cert.clone().or(context.cert.take()), self.cert_key.clone().or(context.key.take())) {
+                (Some(cert), Some(key)) => Some((cert, key)),
+                (None, None) => None,
+                _ => return Err(Failure::usage("--cert and --key must be used together")),
+            };
+        let ca = self.cacert.clone().or(context.cacert.take());
+        let tls = Tls { ca, certificate, trusts_anybody: self.insecure_skip_tls_verify };
+        let urls = match endpoints {
+            Some(named) => parse_endpoints([named], tls.is_set())?,
+            None if !context.endpoints.is_empty() => parse_endpoints(&context.endpoints, tls.is_set())?,
+            None => parse_endpoints([nodes_of_up().as_deref().unwrap_or(otherwise)], tls.is_set())?,
+        };
+        Ok((urls, tls, context))
+    }
+}
+
+fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
+    match file {
+        None => input::ask_password(&format!("Password of {name}: ")),
+        Some(file) if file.as_os_str() == "-" => input::password_from_stdin(),
+        Some(file) => std::fs::read_to_string(file)
+            .map(|password| password.trim_end_matches(['\n', '\r']).to_owned())
+            .map_err(|error| {
+                Failure::usage(format!("cannot read the password from {}: {error}", file.display()))
+            }),
+    }
+}
+
+/// The flags of commands that read keys.
+#[derive(Debug, clap::Args)]
+pub struct ReadArgs {
+    /// Read the newest state: it includes every write that was acknowledged before the read began
+    #[arg(long)]
+    linearizable: bool,
+
+    /// Wait until the node has reached this revision
+    #[arg(long, value_name = "REVISION")]
+    min_revision: Option<u64>,
+
+    /// Read the state at this revision, as far back as the history goes
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "at")]
+    revision: Option<u64>,
+
+    #[command(flatten)]
+    at: AtArgs,
+
+    /// How long to wait for the reply, such as 500ms or 5s
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
+    timeout: Duration,
+}
+
+impl ReadArgs {
+    pub async fn options(&self, client: &Client) -> Result<ReadOptions, Failure> {
+        let options = ReadOptions {
+            linearizable: self.linearizable,
+            min_revision: self.min_revision,
+            revision: self.revision,
+            timeout: self.timeout,
+            ..ReadOptions::default()
+        };
+        self.at.apply(client, options).await
+    }
+}
+
+/// The flags that `put`, `del` and `incr` share.
+#[derive(Debug, clap::Args)]
+pub struct WriteArgs {
+    /// Write only if the key still has this revision, as shown by `get --json`
+    #[arg(long, value_name = "REVISION")]
+    pub if_match: Option<u64>,
+
+    /// Acknowledge the write when it is on the leader's disk, on a majority's disks, or on every voter's
+    /// disk [default: set by the server]
+    #[arg(long, value_enum, value_name = "WHEN")]
+    pub ack: Option<Ack>,
+
+    /// How long to wait for the reply, such as 500ms or 5s
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
+    pub timeout: Duration,
+
+    /// Print the reply as JSON
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl WriteArgs {
+    pub fn options(&self) -> WriteOptions {
+        WriteOptions {
+            condition: self.if_match.map_or(Condition::Always, Condition::IfMatch),
+            ack: self.ack.map(|ack| match ack {
+                Ack::Leader => ClientAck::Leader,
+                Ack::Quorum => ClientAck::Quorum,
+                Ack::All => ClientAck::All,
+            }),
+            timeout: self.timeout,
+            ..WriteOptions::default()
+        }
+    }
+}
+
+/// Says whether an interrupted call may have changed something.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    Read,
+    Write,
+}
+
+/// A runtime for everything that a command does.
+pub fn runtime() -> Result<Runtime, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::error(format!("cannot start the runtime: {error}")))
+}
+
+/// Runs one call to its end, or to a signal. Everything that the call owns, such as a temporary file, is dropped
+/// first.
+pub fn run<T>(call: Call, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    run_to_the_end(until_signal(call, work))
+}
+
+/// As [`run`], for a single request of the client.
+pub fn request<T>(call: Call, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+    run(call, async { Ok(request.await?) })
+}
+
+/// Runs one step of a command to its end, or to a signal.
+pub async fn until_signal<T>(
+    call: Call,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    until_end(&mut Signals::ending()?, call, work).await
+}
+
+/// As [`until_signal`], for a command that must miss no signal between its steps.
+pub async fn until_end<T>(
+    signals: &mut Signals,
+    call: Call,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        signal = signals.asked_to_end() => Err(interrupted(call, signal)),
+    }
+}
+
+/// Runs work that handles signals by itself.
+pub fn run_to_the_end<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = runtime()?;
+    let outcome = runtime.block_on(work);
+    // Name resolution runs on a thread that cannot be stopped, so this function does not wait for it.
+    runtime.shutdown_background();
+    outcome
+}
+
+fn interrupted(call: Call, signal: Signal) -> Failure {
+    let exit = if signal == Signal::INT { Exit::Interrupted } else { Exit::Terminated };
+    let failure = Failure::new(exit, "interrupted");
+    match call {
+        Call::Read => failure,
+        Call::Write => failure.hint("the write may or may not have been applied"),
+    }
+}
+
+/// Parses a duration of at least a millisecond: `500ms`, `5s`, `1m30s`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let time = duration_or_zero(text)?;
+    if time < Duration::from_millis(1) { Err("it must be at least 1ms".to_owned()) } else { Ok(time) }
+}
+
+pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
+    let time = time(text).filter(|time| *time <= MAX_WAIT);
+    time.ok_or_else(|| format!("{text:?} is not a valid duration; write 500ms, 5s or 1m"))
+}
+
+/// Parses a time to live, in whole seconds: `30s`, `1m30s`, `12h`, `7d`.
+pub fn ttl(text: &str) -> Result<Duration, String> {
+    let time = time(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
+    time.ok_or_else(|| format!("{text:?} is not a valid time to live; write 30s, 10m, 12h or 7d"))
+}
+
+/// `5M` would be five months, and is more often a mistake for five minutes.
+fn time(text: &str) -> Option<Duration> {
+    bellwether_base::duration::parse(text).filter(|_| !text.contains('M'))
+}
+
+/// One hour: longer than anybody waits for one reply.
+const MAX_WAIT: Duration = Duration::from_secs(60 * 60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_spans_need_a_unit() {
+        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
+        for bad in ["", "5", "s", "-1s", "0s", "1us", "5M", "99999999999999999999s", "61m"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_time_to_live_may_be_long() {
+        let hours = |hours: u64| Ok(Duration::from_secs(hours * 3600));
+        assert_eq!(
+            [ttl("120m"), ttl("12h"), ttl("7d"), ttl("1h60m")],
+            [hours(2), hours(12), hours(168), hours(2)]
+        );
+        for bad in ["", "5", "0d", "-1h", "h", "1s500ms", "5M"] {
+            assert!(ttl(bad).is_err(), "{bad}");
+        }
+    }
+
+    fn named(endpoint: &str) -> Endpoints {
+        Endpoints { endpoint: Some(endpoint.to_owned()), ..Endpoints::default() }
+    }
+
+    #[test]
+    fn the_default_endpoints_are_valid() {
+        assert_eq!(named(DEFAULT_ENDPOINTS).client().expect("valid").endpoints().len(), 4);
+    }
+
+    #[test]
+    fn a_bad_endpoint_is_a_usage_error() {
+        for bad in ["ftp://localhost:4001", "", "http://a:1/x"] {
+            let failure = named(bad).client().map(|_| ()).expect_err(bad);
+            assert_eq!(failure.exit(), Exit::Usage);
+        }
+    }
+
+    #[test]
+    fn tls_settings_mean_https_unless_a_url_says_otherwise() {
+        let mut endpoints = named("a:1, b http://c:2/");
+        assert_eq!(endpoints.access().expect("nodes").urls, ["http://a:1", "http://b:4000", "http://c:2"]);
+        endpoints.identity.cacert = Some("ca.crt".into());
+        assert_eq!(endpoints.access().expect("nodes").urls, ["https://a:1", "https://b:4000", "http://c:2"]);
+    }
+
+    #[test]
+    fn a_certificate_without_its_key_is_a_usage_error() {
+        let mut endpoints = named("https://a:1");
+        endpoints.identity.cert = Some("a.crt".into());
+        assert_eq!(endpoints.access().map(|_| ()).expect_err("no key").exit(), Exit::Usage);
+    }
+}

@@ -1,0 +1,9 @@
+//! Finds the cluster, logs in, and reads from it in the ways that several commands share.
+
+pub mod aside;
+pub mod at;
+pub mod context;
+pub mod endpoints;
+pub mod every_member;
+pub mod grpc;
+pub mod ranges;

@@ -1,0 +1,490 @@
+//! The formats of the files of `export` and `import`.
+//!
+//! | format | the keys `db/host` and `db/port` |
+//! |---|---|
+//! | JSON | `{"db":{"host":"a","port":1}}` |
+//! | JSON Lines | `{"key":"db/host","value":"a"}` and `{"key":"db/port","value":1}` |
+//! | YAML | as JSON |
+//! | .env | `DB_HOST=a` and `DB_PORT=1` |
+//! | Docker's .env | the same, but never with quotes |
+//!
+//! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
+//! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
+//! what a format does not keep.
+
+mod docker;
+mod env;
+pub mod json;
+mod losses;
+mod nested;
+mod yaml;
+
+use std::borrow::Cow;
+use std::io::BufRead;
+use std::path::Path;
+
+use bellwether_client::{Key, KeyValue, Value};
+use clap::ValueEnum;
+use serde_json::value::RawValue;
+
+pub use self::losses::Losses;
+use self::nested::{Lines, Nested, Style};
+use crate::cli::Failure;
+use bellwether_http::routes::params::MAX_ROWS;
+
+/// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
+/// are as few pages as possible.
+pub const PAGE_ROWS: usize = MAX_ROWS as usize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FileFormat {
+    /// One object with the keys below `a/` in its field `a`
+    Json,
+    /// One object with `key` and `value` in each line. Keeps every value exactly
+    Jsonl,
+    /// As json, but in YAML
+    Yaml,
+    /// NAME=value in each line, with quotes as for a shell
+    Env,
+    /// As env, but without quotes, for `docker run --env-file`
+    DockerEnv,
+}
+
+impl FileFormat {
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// The format that the name of a file stands for, such as `keys.yml` or `.env.local`. Other names stand for
+    /// JSON.
+    pub fn of(file: &Path) -> Self {
+        let name = file.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        match name.rsplit('.').next() {
+            _ if name.starts_with(".env") => Self::Env,
+            Some("env") => Self::Env,
+            Some("jsonl" | "ndjson") => Self::Jsonl,
+            Some("yaml" | "yml") => Self::Yaml,
+            _ => Self::Json,
+        }
+    }
+}
+
+/// Turns keys into the text of a file. The keys must come in their order.
+pub enum Writer {
+    Lines,
+    Nested(Nested),
+    Env(env::Names),
+    DockerEnv(env::Names),
+}
+
+impl Writer {
+    /// With `is_flat`, JSON and YAML have one field for each key.
+    pub fn new(format: FileFormat, is_flat: bool) -> Self {
+        match format {
+            FileFormat::Json => Self::Nested(Nested::new(Style::Json, is_flat)),
+            FileFormat::Yaml => Self::Nested(Nested::new(Style::Yaml, is_flat)),
+            FileFormat::Jsonl => Self::Lines,
+            FileFormat::Env => Self::Env(env::Names::default()),
+            FileFormat::DockerEnv => Self::DockerEnv(env::Names::default()),
+        }
+    }
+
+    /// Adds a key with its name in the file.
+    pub fn add(&mut self, name: &Key, value: &Value, text: &mut String) -> Result<(), Failure> {
+        match self {
+            Self::Lines => text.push_str(&to_line(name, value)),
+            Self::Nested(nested) => {
+                let (name, json) = as_text(name, value)?;
+                nested.add(name, &json, text)?;
+            }
+            Self::Env(names) => {
+                let (name, _) = as_text(name, value)?;
+                text.push_str(&names.line(
+                    name,
+                    &String::from_utf8_lossy(&value.plain()),
+                    is_string(value),
+                )?);
+            }
+            Self::DockerEnv(names) => {
+                let (key, _) = as_text(name, value)?;
+                text.push_str(&docker::line(names, key, value)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the text after the last key.
+    pub fn end(self, text: &mut String) {
+        if let Self::Nested(nested) = self {
+            nested.end(text);
+        }
+    }
+}
+
+fn to_line(name: &Key, value: &Value) -> String {
+    let fields = match value {
+        // As a text, the value keeps its line ends.
+        Value::Json(json) if json.contains(['\n', '\r']) => Value::bytes(json.clone()).to_fields(),
+        value => value.to_fields(),
+    };
+    format!("{{{},{fields}}}\n", name.to_fields())
+}
+
+/// The key, and its value as JSON.
+fn as_text<'a>(name: &'a Key, value: &'a Value) -> Result<(&'a str, Cow<'a, str>), Failure> {
+    let no_text = |what: &str| {
+        let failure = Failure::error(format!("{what} \"{name}\" is not text"));
+        failure.hint("--format jsonl can hold any bytes")
+    };
+    match (name.as_str(), value.to_json()) {
+        (None, _) => Err(no_text("the key")),
+        (_, (_, Some("base64"))) => Err(no_text("the value of")),
+        (Some(name), (json, _)) => Ok((name, json)),
+    }
+}
+
+fn is_string(value: &Value) -> bool {
+    matches!(value, Value::Bytes(_)) || value.as_bytes().starts_with(b"\"")
+}
+
+/// A key in a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub key: String,
+    pub value: Value,
+    /// The line of the file, if the format tells.
+    pub line: Option<usize>,
+}
+
+/// The text of a file. An error names the line and the encoding.
+pub fn decode_file(bytes: &[u8]) -> Result<&str, String> {
+    decode(bytes).map_err(|why| {
+        let valid = std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), str::len);
+        let before = bytes[..valid].iter().take_while(|byte| **byte != 0);
+        format!("line {}: {why}", before.filter(|byte| **byte == b'\n').count() + 1)
+    })
+}
+
+/// The text of a file or a line. An error names the encoding.
+pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
+    // No format allows a zero byte, and most UTF-16 has many.
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !bytes.contains(&0) => Ok(text.strip_prefix('\u{feff}').unwrap_or(text)),
+        _ if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") => {
+            Err("it is UTF-16 with missing bytes")
+        }
+        _ if bytes.contains(&0) => Err("it seems to be UTF-16 without a byte-order mark; save it as UTF-8"),
+        _ => Err("it is not UTF-8; save it as UTF-8"),
+    }
+}
+
+/// Reads all keys of a file. An error names the line.
+pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
+    match format {
+        FileFormat::Json => nested::read(text, &Lines::of(text), is_flat),
+        FileFormat::Yaml => {
+            yaml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, is_flat))
+        }
+        FileFormat::Env => env::read(&with_line_feeds(text)),
+        FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
+        FileFormat::Jsonl => read_lines(text.as_bytes()).collect(),
+    }
+}
+
+/// The text as if it had been saved with line feeds. In a file that has those, a carriage return is part of a value.
+fn with_line_feeds(text: &str) -> Cow<'_, str> {
+    match (text.matches('\n').count(), text.matches("\r\n").count()) {
+        (0, _) => text.replace('\r', "\n").into(),
+        (all, windows) if all == windows => text.replace("\r\n", "\n").into(),
+        _ => text.into(),
+    }
+}
+
+/// Reads JSON Lines one by one.
+pub fn read_lines(from: impl BufRead) -> impl Iterator<Item = Result<Entry, String>> {
+    from.split(b'\n').enumerate().filter_map(|(index, line)| {
+        let line = line.map_err(|error| error.to_string());
+        let entry = line.and_then(|line| read_line(&line, index + 1));
+        // The parser sees only one line, so its own number is always 1.
+        let at_line =
+            |why: String| format!("line {}: {}", index + 1, why.replace(" at line 1 column ", " at column "));
+        entry.map_err(at_line).transpose()
+    })
+}
+
+fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
+    let text = decode(bytes)?.trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let read = KeyValue::from_json(text).map_err(|error| match serde_json::from_str::<&RawValue>(text) {
+        _ if text.starts_with('[') => {
+            "JSON Lines have one object in each line, and no array around them".to_owned()
+        }
+        _ if text.contains("}\r") => {
+            "the line ends are carriage returns; save the file with line feeds".to_owned()
+        }
+        Ok(_) => error.to_string(),
+        Err(syntax) => json::cause(text, &syntax),
+    })?;
+    let key = read.key.as_str().ok_or("only clients of etcd can write a key that is not text")?;
+    Ok(Some(Entry { key: key.to_owned(), value: read.value, line: Some(line) }))
+}
+
+/// The JSON value of a text without quotes, in YAML and .env files: numbers, `true`, `false` and `null` stand for
+/// themselves, and all other text is a string.
+fn unquoted(text: &str) -> Value {
+    let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
+    match Value::json(text) {
+        Ok(value) if (is_number && text == text.trim()) || matches!(text, "true" | "false" | "null") => value,
+        _ => Value::string(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed, TestRunner};
+
+    use super::*;
+
+    fn write(format: FileFormat, is_flat: bool, keys: &BTreeMap<String, Value>) -> Result<String, Failure> {
+        let (mut writer, mut text) = (Writer::new(format, is_flat), String::new());
+        for (key, value) in keys {
+            writer.add(&Key::from(key.as_str()), value, &mut text)?;
+        }
+        writer.end(&mut text);
+        Ok(text)
+    }
+
+    fn read_back(format: FileFormat, is_flat: bool, text: &str) -> BTreeMap<String, Value> {
+        let entries = read(format, text, is_flat).unwrap_or_else(|why| panic!("{why}:\n{text}"));
+        entries.into_iter().map(|entry| (entry.key, entry.value)).collect()
+    }
+
+    fn keys(keys: &[(&str, &str)]) -> BTreeMap<String, Value> {
+        keys.iter().map(|(key, json)| ((*key).to_owned(), Value::Json((*json).to_owned()))).collect()
+    }
+
+    #[test]
+    fn names_of_files_say_their_format() {
+        for (name, format) in [
+            ("a/keys.json", FileFormat::Json),
+            ("keys", FileFormat::Json),
+            ("KEYS.YML", FileFormat::Yaml),
+            ("keys.ndjson", FileFormat::Jsonl),
+            (".env", FileFormat::Env),
+            (".env.local", FileFormat::Env),
+            ("prod.env", FileFormat::Env),
+        ] {
+            assert_eq!(FileFormat::of(Path::new(name)), format, "{name}");
+        }
+    }
+
+    #[test]
+    fn files_look_as_people_write_them() {
+        let keys =
+            keys(&[("db/host", "\"a b\""), ("db/ports/1", "5432"), ("db/ports/2", "null"), ("on", "1.00")]);
+        let text = |format| write(format, false, &keys).expect("text");
+        assert_eq!(
+            text(FileFormat::Json),
+            "{\n  \"db\": {\n    \"host\": \"a b\",\n    \"ports\": {\n      \"1\": 5432,\n      \"2\": null\n    }\n  },\n  \"on\": 1.00\n}\n"
+        );
+        assert_eq!(
+            text(FileFormat::Yaml),
+            "db:\n  host: \"a b\"\n  ports:\n    \"1\": 5432\n    \"2\": null\n\"on\": 1.00\n"
+        );
+        assert_eq!(text(FileFormat::Env), "DB_HOST='a b'\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
+        assert_eq!(text(FileFormat::DockerEnv), "DB_HOST=a b\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
+        assert!(text(FileFormat::Jsonl).starts_with("{\"key\":\"db/host\",\"value\":\"a b\"}\n"));
+        for format in [FileFormat::Json, FileFormat::Yaml] {
+            assert_eq!(write(format, false, &BTreeMap::new()).expect("text"), "{}\n");
+        }
+    }
+
+    #[test]
+    fn a_key_cannot_be_a_value_and_a_parent_at_once() {
+        let keys = keys(&[("a", "1"), ("a-b", "2"), ("a/b", "3")]);
+        for format in [FileFormat::Json, FileFormat::Yaml] {
+            let why = write(format, false, &keys).expect_err("ambiguous").to_string();
+            assert!(why.contains("\"a\"") && why.contains("jsonl"), "{why}");
+            assert_eq!(read_back(format, true, &write(format, true, &keys).expect("flat")), keys);
+        }
+    }
+
+    #[test]
+    fn names_that_become_equal_are_refused() {
+        let why = write(FileFormat::Env, false, &keys(&[("a-b", "1"), ("a/b", "2")])).expect_err("A_B twice");
+        let why = why.to_string();
+        assert!(why.contains("\"a-b\"") && why.contains("\"a/b\"") && why.contains("A_B"), "{why}");
+    }
+
+    #[test]
+    fn only_json_lines_hold_bytes() {
+        let bytes = BTreeMap::from([("a".to_owned(), Value::bytes(&b"\xff\0"[..]))]);
+        assert!(write(FileFormat::Json, false, &bytes).is_err());
+        let text = write(FileFormat::Jsonl, false, &bytes).expect("text");
+        assert_eq!(read_back(FileFormat::Jsonl, false, &text), bytes);
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (format, text) in [
+            (FileFormat::Json, "{\"a\":1,\n\"b\":x}"),
+            (FileFormat::Jsonl, "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\"}"),
+            (FileFormat::Yaml, "a: 1\nb: \"\\q\""),
+            (FileFormat::Yaml, "a: &x 1\nb: *x"),
+            (FileFormat::Json, "{\"a\":{\"b\":1},\n\"\\u0061\":{\"c\":1}}"),
+            (FileFormat::Json, "{\"a\":{\"b\":1,\n\"b\":1}}"),
+            (FileFormat::Json, "{\"a\":{\n\"\\ud800\":1}}"),
+            (FileFormat::Json, "\n[1]"),
+            (FileFormat::Yaml, "# list\n- 1"),
+            (FileFormat::Yaml, "a: [{1: a,\n  '1': b}]"),
+            (FileFormat::Yaml, "a: 1\nb: !secret x"),
+            (FileFormat::DockerEnv, "A=1\nB"),
+            (FileFormat::Env, "A=1\rB"),
+            (FileFormat::Env, "A=1\nB"),
+            (FileFormat::Env, "A=1\nB=\"x\nC=1"),
+        ] {
+            let why = read(format, text, false).expect_err(text);
+            assert!(why.contains("line 2"), "{why}");
+        }
+    }
+
+    #[test]
+    fn the_encoding_of_a_file_is_named() {
+        assert_eq!(decode("\u{feff}é".as_bytes()), Ok("é"));
+        for (bytes, encoding) in
+            [(&b"a\0=\0"[..], "byte-order mark"), (b"\xff\xfea", "missing bytes"), (b"\xe9", "not UTF-8")]
+        {
+            assert!(decode(bytes).expect_err(encoding).contains(encoding));
+        }
+    }
+
+    fn value() -> impl Strategy<Value = Value> {
+        prop_oneof![
+            any::<i64>().prop_map(|number| Value::Json(number.to_string())),
+            "[0-9]{1,30}\\.[0-9]{1,30}e[0-9]{1,3}".prop_map(|text| unquoted(&text)),
+            any::<bool>().prop_map(|flag| Value::Json(flag.to_string())),
+            Just(Value::Json("null".to_owned())),
+            any::<String>().prop_map(|text| Value::string(&text)),
+            "[ -~\n\r\t]*".prop_map(|text| Value::string(&text)),
+        ]
+    }
+
+    fn compound() -> impl Strategy<Value = Value> {
+        let json = |values: Vec<Value>| {
+            let parts: Vec<_> = values.iter().map(|value| value.to_json().0.into_owned()).collect();
+            Value::Json(format!("[{{}},\n {{\"a\": [{}]}}]", parts.join(", ")))
+        };
+        proptest::collection::vec(value(), 0..3).prop_map(json)
+    }
+
+    /// Names and values that one format or another does not keep.
+    fn any_keys() -> impl Strategy<Value = BTreeMap<String, Value>> {
+        let long = || (1000..1100_usize).prop_map(|length| "n".repeat(length));
+        let name = prop_oneof![
+            "[A-C_]{1,2}",
+            "[aA1/ .#=é\"\n]{0,4}",
+            long(),
+            long().prop_map(|name| name + "/a"),
+            ".{1,3}"
+        ];
+        let field = prop_oneof!["[ab/]{0,2}", long()];
+        let object = proptest::collection::vec((field, value()), 0..3).prop_map(|fields| {
+            let field = |(name, value): &(String, Value)| format!("{name:?}: {}", value.to_json().0);
+            Value::Json(format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(",")))
+        });
+        let text = "[a-c ]{0,4}".prop_map(Value::bytes);
+        let tricky = "[ 1a'\"#$\r\n\u{feff}\u{ffff}]{0,3}".prop_map(|text| Value::string(&text));
+        proptest::collection::btree_map(name, prop_oneof![value(), tricky, compound(), object, text], 0..3)
+    }
+
+    fn is_same(one: &BTreeMap<String, Value>, other: &BTreeMap<String, Value>) -> bool {
+        let text = |value: &Value| String::from_utf8_lossy(value.as_bytes()).into_owned();
+        let is_same = |(one, other): (&Value, &Value)| match one {
+            Value::Json(json) => json::is_same(json, &text(other)),
+            Value::Bytes(bytes) => bytes == other.as_bytes(),
+        };
+        one.keys().eq(other.keys()) && one.values().zip(other.values()).all(is_same)
+    }
+
+    #[test]
+    fn an_export_comes_back_unless_it_warns() {
+        let seed = std::env::var("TEST_SEED")
+            .map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
+        println!("TEST_SEED={seed}");
+        let config = Config {
+            cases: 500,
+            rng_seed: RngSeed::Fixed(seed),
+            failure_persistence: None,
+            ..Config::default()
+        };
+        let outcome = TestRunner::new(config).run(&(any_keys(), any::<bool>()), |(keys, is_flat)| {
+            for &format in FileFormat::value_variants() {
+                let Ok(text) = write(format, is_flat, &keys) else { continue };
+                let mut losses = Losses::new(format, is_flat);
+                for (key, value) in &keys {
+                    losses.check(&Key::from(key.as_str()), &Key::from(key.as_str()), value);
+                }
+                let read = decode_file(text.as_bytes()).and_then(|text| read(format, text, is_flat));
+                let back =
+                    read.map(|entries| entries.into_iter().map(|entry| (entry.key, entry.value)).collect());
+                let comes_back = back.is_ok_and(|back| is_same(&keys, &back));
+                prop_assert_eq!(
+                    comes_back,
+                    losses.notes().is_empty(),
+                    "{:?}: {:?}\n{}",
+                    format,
+                    losses.notes(),
+                    text
+                );
+            }
+            Ok(())
+        });
+        outcome.expect("a warning for each loss, and for nothing else");
+    }
+
+    #[test]
+    fn yaml_has_names_of_any_length() {
+        let long = "n".repeat(1_100);
+        let keys = keys(&[(&format!("a/{long}/b"), "1"), (&long, &format!("[{{\"{long}\" :2}}]"))]);
+        let text = write(FileFormat::Yaml, false, &keys).expect("text");
+        assert!(is_same(&keys, &read_back(FileFormat::Yaml, false, &text)), "{text}");
+    }
+
+    proptest! {
+        #[test]
+        fn json_lines_give_every_value_back(
+            keys in proptest::collection::btree_map(".+", prop_oneof![value(), compound()], 0..6)
+        ) {
+            let text = write(FileFormat::Jsonl, false, &keys).expect("text");
+            for (key, value) in read_back(FileFormat::Jsonl, false, &text) {
+                prop_assert_eq!(value.as_bytes(), keys[&key].as_bytes());
+            }
+        }
+
+        #[test]
+        fn nested_objects_give_their_keys_back(
+            keys in proptest::collection::btree_map("[a/\\-é\"'\u{2028} ~1]{0,5}", value(), 0..6)
+        ) {
+            for format in [FileFormat::Json, FileFormat::Yaml] {
+                for is_flat in [true, false] {
+                    // Some keys are both a value and a parent.
+                    let Ok(text) = write(format, is_flat, &keys) else { continue };
+                    prop_assert_eq!(&read_back(format, is_flat, &text), &keys);
+                }
+            }
+        }
+
+        #[test]
+        fn env_files_give_their_values_back(value in value()) {
+            let keys = BTreeMap::from([("A".to_owned(), value)]);
+            // A shell has no zero bytes.
+            let Ok(text) = write(FileFormat::Env, false, &keys) else { return Ok(()) };
+            prop_assert_eq!(read_back(FileFormat::Env, false, &text), keys);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `serve --check` and `etcd --dry-run`: says what a start would do, or fails as the start would. Changes nothing.
+
+use std::io::ErrorKind;
+
+use crate::cli::connect::endpoints;
+use crate::cli::local::etcd_data;
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+use bellwether_base::env::overlay::OverlayDisk;
+use bellwether_base::env::{Workers, etcd_around};
+use bellwether_node::Node;
+use bellwether_node::config::Config;
+use bellwether_server::serve::{check_files, check_host};
+
+/// `needs_addresses` is false for settings that may be those of another machine.
+pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
+    let failed = |error| Failure::error(format!("{error:#}"));
+    check_files(config).map_err(failed)?;
+    let notes = endpoints::runtime()?.block_on(check_host(config, needs_addresses)).map_err(failed)?;
+
+    let (name, dir) = (&config.name, config.data_dir.display());
+    let mut is_running = false;
+    let is_member = match OverlayDisk::open(&config.data_dir, &std::env::temp_dir()) {
+        Ok(disk) => Node::check_directory(&disk, name, &Workers::Threads).map_err(Failure::error)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        // New settings are checked before a restart, while the node still runs.
+        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+            output::note(format_args!("{dir} is in use, so its data was not checked"));
+            is_running = true;
+            true
+        }
+        Err(error) => return Err(cannot("read", &config.data_dir)(error)),
+    };
+    notes.iter().filter(|_| !is_running).for_each(output::note);
+    if is_member {
+        return output::line(format_args!("{name} would continue with its data in {dir}"));
+    }
+
+    if let Some(etcd) = etcd_around(&config.data_dir).map_err(Failure::error)? {
+        // The flags are checked before the downtime begins, but a running etcd changes its files while they are read.
+        let opened = OverlayDisk::of_etcd(&etcd, &std::env::temp_dir());
+        if !opened.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy) {
+            return etcd_data::describe(&etcd);
+        }
+        output::note("etcd is running, so its data was not checked: run this again when it has stopped");
+        return output::line(format_args!("{name} would take over the data in {}", etcd.display()));
+    }
+    let start = match (config.joins, config.peers.as_slice()) {
+        _ if config.pod.is_some() => "join or found the cluster of its StatefulSet".to_owned(),
+        (true, members) => format!("join the cluster of {}", members.join(", ")),
+        (false, []) => "found a cluster of one member".to_owned(),
+        (false, others) => format!("found a cluster with {}", others.join(", ")),
+    };
+    output::line(format_args!("{name} would {start}, with its data in {dir}"))
+}

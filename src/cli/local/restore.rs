@@ -1,0 +1,116 @@
+//! The first node of a new cluster, which `snapshot restore` and `recover` make from a backup.
+
+use std::fs::File;
+use std::path::Path;
+
+use crate::cli::connect::endpoints::ROOT;
+use crate::cli::local::settings;
+use crate::cli::ui::input::new_password;
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+use bellwether_base::env::World;
+use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_node::session::password_hash;
+use bellwether_node::{BackupFile, Restored};
+
+/// Clients have seen revisions that came after the backup, but hardly so many: etcd's advice.
+const AHEAD: u64 = 1_000_000_000;
+/// The settings of the packaged service, and the directory that its unit gives it unless they name another.
+const SERVICE_CONFIG: &str = "/etc/bellwether/node.toml";
+const SERVICE_DATA_DIR: &str = "/var/lib/bellwether/data";
+
+/// The settings of a new cluster's first node.
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
+    /// than the backup
+    #[arg(long, value_name = "N", default_value_t = AHEAD)]
+    bump_revision: u64,
+
+    /// Give the user root a new password, which is read from the terminal or from standard input. All other users,
+    /// and authentication itself, stay as they are
+    #[arg(long)]
+    reset_root_password: bool,
+
+    /// As `bellwether serve` will have them: the name, the directory, the port
+    #[command(flatten)]
+    pub settings: WrittenSettings,
+}
+
+impl Restore {
+    /// The settings of the flags, completed from the environment and from the file of `--config`.
+    fn written(&self) -> WrittenSettings {
+        let mut written = self.settings.clone();
+        settings::complete(&mut written);
+        written
+    }
+
+    pub fn config(&self) -> Result<Config, Failure> {
+        let written = self.written();
+        let (file, names_dir) = (written.file(), written.is_set("data-dir"));
+        let (_, config) = written.resolve().map_err(Failure::usage)?;
+
+        // A service that runs with this file may get its directory from its unit. It would not find the restored
+        // data, and found an empty cluster.
+        if let Some(file) = file.filter(|_| !names_dir) {
+            let problem = format!("{} does not set data_dir", file.display());
+            if is_same_file(&file, Path::new(SERVICE_CONFIG)) {
+                let hint = format!("name the directory of the service: add --data-dir {SERVICE_DATA_DIR}");
+                return Err(Failure::usage(problem).hint(hint));
+            }
+            output::note(format_args!(
+                "note: {problem}, so the data goes to {}. A service has its own directory, such as {SERVICE_DATA_DIR}: name that with --data-dir",
+                config.data_dir.display()
+            ));
+        }
+        Ok(config)
+    }
+
+    /// Asks for root's new password, if it is to be reset.
+    pub fn prepare(&self, backup: BackupFile<File>) -> Result<BackupFile<File>, Failure> {
+        if !self.reset_root_password {
+            return Ok(backup);
+        }
+        let hash = password_hash(&new_password(ROOT)?).map_err(Failure::error)?;
+        backup
+            .with_root_password(hash)
+            .map_err(|error| Failure::error(format!("cannot restore the data: {error}")))
+    }
+
+    /// Creates the new node's directory, and prints what it contains.
+    pub async fn found(&self, config: &Config, backup: &BackupFile<File>) -> Result<(), Failure> {
+        let dir = &config.data_dir;
+        let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
+        let restored = bellwether_node::found_with(config, &world, backup, self.bump_revision).await;
+        let restored = restored.map_err(cannot("create a node in", dir))?;
+        let Restored { keys, revision, begins_at } = restored;
+        output::done(format_args!(
+            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. Other nodes join with `bellwether serve --join URL`",
+            dir.display(),
+            config.name,
+            settings::serve_command(&self.written(), dir)
+        ))
+    }
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_packaged_settings_name_the_directory_of_the_unit() {
+        let (settings, unit) = (
+            include_str!("../../../packaging/node.toml"),
+            include_str!("../../../packaging/bellwether.service"),
+        );
+        let settings: toml::Table = settings.parse().expect("TOML");
+        assert_eq!(settings["data_dir"].as_str(), Some(SERVICE_DATA_DIR));
+        // systemd's name for /var/lib.
+        assert!(unit.contains(&format!("_DATA_DIR={}\n", SERVICE_DATA_DIR.replace("/var/lib", "%S"))));
+        assert!(unit.contains(&format!("--config {SERVICE_CONFIG}\n")));
+    }
+}

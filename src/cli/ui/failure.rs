@@ -1,0 +1,188 @@
+//! How a command fails: one message, one hint, one exit code. This module has the only map from client errors
+//! to exit codes.
+
+use std::fmt::{self, Display, Formatter};
+use std::path::Path;
+use std::process::ExitCode;
+
+use bellwether_client::Error;
+
+use crate::cli::ui::output;
+
+/// The exit codes, by which scripts can tell the cases apart. 0 means success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Exit {
+    Error = 1,
+    Usage = 2,
+    NotFound = 3,
+    PreconditionFailed = 4,
+    NoLeader = 5,
+    /// A read timed out, or a write's outcome is unknown.
+    Unknown = 6,
+    Authentication = 7,
+    /// The directory of a single node was taken away while it ran.
+    DirectoryLost = 8,
+    /// 128 and the number of the signal, as shells have it.
+    Interrupted = 130,
+    Terminated = 143,
+}
+
+#[derive(Debug)]
+pub struct Failure {
+    exit: Exit,
+    message: String,
+    hint: Option<String>,
+    /// The exit code of another program, which has said itself why it failed.
+    passed: Option<u8>,
+}
+
+/// The failure in one line, for another process to report.
+impl Display for Failure {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match &self.hint {
+            Some(hint) => write!(f, "{}; {hint}", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+impl Failure {
+    pub fn new(exit: Exit, message: impl Display) -> Self {
+        Self { exit, message: message.to_string(), hint: None, passed: None }
+    }
+
+    /// Ends this process with the exit code of a program that it has run, and without a message.
+    pub fn passed(code: u8) -> Self {
+        Self { passed: Some(code), ..Self::error(format_args!("ended with exit code {code}")) }
+    }
+
+    pub fn error(message: impl Display) -> Self {
+        Self::new(Exit::Error, message)
+    }
+
+    pub fn usage(message: impl Display) -> Self {
+        Self::new(Exit::Usage, message)
+    }
+
+    pub fn key_not_found(key: &str) -> Self {
+        let failure = Self::new(Exit::NotFound, format_args!("key not found: {key:?}"));
+        if key.ends_with('/') { failure.hint("for all keys below it, add --prefix") } else { failure }
+    }
+
+    pub fn hint(mut self, hint: impl Display) -> Self {
+        self.hint = Some(hint.to_string());
+        self
+    }
+
+    pub fn exit(&self) -> Exit {
+        self.exit
+    }
+
+    /// Prints the failure on standard error, and returns the exit code.
+    pub fn report(&self) -> ExitCode {
+        if let Some(code) = self.passed {
+            return ExitCode::from(code);
+        }
+        output::error(&self.message);
+        if let Some(hint) = &self.hint {
+            output::note(format_args!("hint: {hint}"));
+        }
+        ExitCode::from(self.exit as u8)
+    }
+}
+
+/// Makes a failure of a file's error. For example, `cannot("read", path)` gives *cannot read data/x:
+/// Permission denied*.
+pub fn cannot<E: Display>(tried: &str, path: &Path) -> impl FnOnce(E) -> Failure {
+    move |error| Failure::error(format!("cannot {tried} {}: {error}", path.display()))
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let (exit, hint) = match &error {
+            Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
+            Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
+            Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
+            Error::Unreachable { why } if why.contains("certificate expired") => {
+                (Exit::Error, Some("renew the node's certificate, unless this machine's clock is wrong"))
+            }
+            Error::Unreachable { why } if why.contains("CertificateExpired") => {
+                (Exit::Error, Some("the node finds your certificate (--cert) expired: renew it"))
+            }
+            Error::Unreachable { why } if why.contains("not valid yet") => (
+                Exit::Error,
+                Some("check the clocks of this machine, and of the one that issued the certificate"),
+            ),
+            // Either side may have rejected the other's certificate.
+            Error::Unreachable { why } if why.to_lowercase().contains("certificate") => {
+                let hint =
+                    "set the CA of the nodes with --cacert, and your own certificate with --cert and --key";
+                (Exit::Error, Some(hint))
+            }
+            // This is what rustls calls a reply in plaintext.
+            Error::Unreachable { why } if why.contains("InvalidContentType") => (
+                Exit::Error,
+                Some("the node does not use TLS; write its endpoint with http:// instead of https://"),
+            ),
+            Error::Unreachable { .. } => {
+                let hint = "start a cluster with `bellwether up`, or name its nodes with --endpoint";
+                (Exit::Error, Some(hint))
+            }
+            Error::PreconditionFailed { .. } => {
+                (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
+            }
+            Error::Conflict { .. } => (Exit::PreconditionFailed, None),
+            Error::NoLeader { .. } => (
+                Exit::NoLeader,
+                Some("nothing was changed; `bellwether status` shows which nodes are running"),
+            ),
+            Error::Unknown { .. } => (
+                Exit::Unknown,
+                Some("the write may or may not have been applied; read the key before you repeat the write"),
+            ),
+            Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
+            Error::Unauthenticated { .. } => {
+                (Exit::Authentication, Some("log in with --user NAME, as a user who has the permission"))
+            }
+        };
+        let hint = error.hint().or(hint).map(str::to_owned);
+        Self { exit, message: error.to_string(), hint, passed: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_errors_have_the_documented_exit_codes() {
+        let text = String::new;
+        for (error, exit) in [
+            (Error::BadEndpoint { text: text(), why: text() }, 2),
+            (Error::Invalid { message: text(), hint: None }, 2),
+            (Error::Server { status: 500, message: text() }, 1),
+            (Error::Refused { message: text(), hint: None }, 1),
+            (Error::Unreachable { why: text() }, 1),
+            (Error::Compacted { message: text(), oldest: None }, 1),
+            (Error::Lost { why: text() }, 1),
+            (Error::PreconditionFailed { message: text() }, 4),
+            (Error::Conflict { message: text(), hint: None }, 4),
+            (Error::NoLeader { why: text() }, 5),
+            (Error::Unknown { why: text() }, 6),
+            (Error::Timeout { why: text() }, 6),
+            (Error::Unauthenticated { message: text() }, 7),
+        ] {
+            let shown = format!("{error:?}");
+            assert_eq!(Failure::from(error).exit() as u8, exit, "{shown}");
+        }
+        assert_eq!(Exit::NotFound as u8, 3);
+        assert_eq!(Exit::Interrupted as u8, 130);
+    }
+
+    #[test]
+    fn the_servers_hint_wins() {
+        let error = Error::Refused { message: "busy".into(), hint: Some("wait 2 s".into()) };
+        assert_eq!(Failure::from(error).hint.as_deref(), Some("wait 2 s"));
+    }
+}

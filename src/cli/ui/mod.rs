@@ -1,0 +1,8 @@
+//! Everything that the user reads or types: output, failures, help, prompts and completion.
+
+pub mod complete;
+pub mod failure;
+pub mod input;
+pub mod log_format;
+pub mod output;
+pub mod target;

@@ -1,0 +1,283 @@
+//! The output of the commands. A full disk is an error, which is reported once. A reader that closes its pipe
+//! early, as `head` does, is no error.
+//!
+//! Keys, values and names are other people's text, and a terminal would obey their control characters. So the
+//! functions here escape them, except [`line()`], [`print()`] and [`row`]. These pass on colours, and need a user's text as
+//! a [`cell`].
+
+pub mod shell;
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+
+use bellwether_client::{KeyValue, Value, Written};
+use clap::ValueEnum;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::cli::Failure;
+
+/// The most characters of a value in a table where the value is not the subject.
+pub const EXCERPT_CHARS: usize = 60;
+
+/// The form of a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// For people
+    Table,
+    /// One JSON value
+    Json,
+    /// One JSON object in each line
+    Jsonl,
+    /// Only the values, without quotes
+    Raw,
+}
+
+/// The flags of commands with a result in several forms.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct FormatArgs {
+    /// The form of the output
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    output: Format,
+
+    /// Print JSON, as with --output json
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+}
+
+impl FormatArgs {
+    pub fn format(self) -> Format {
+        if self.json { Format::Json } else { self.output }
+    }
+}
+
+/// Prints a line on standard output.
+pub fn line(text: impl Display) -> Result<(), Failure> {
+    print(format_args!("{text}\n"))
+}
+
+/// Prints text that has its own line ends.
+pub fn print(text: impl Display) -> Result<(), Failure> {
+    let mut out = anstream::stdout();
+    let printed = write!(out, "{text}").and_then(|()| out.flush());
+    complete(printed)
+}
+
+/// Writes bytes to standard output, unchanged. A terminal would obey control characters, so they are escaped there.
+pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
+    complete(write_data(bytes))
+}
+
+/// Moves the cursor of a terminal, or erases. Unlike a colour, such a sequence is also needed with `NO_COLOR`.
+pub fn control(sequence: &str) -> Result<(), Failure> {
+    let mut out = io::stdout();
+    complete(out.write_all(sequence.as_bytes()).and_then(|()| out.flush()))
+}
+
+fn write_data(bytes: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout();
+    match out.is_terminal() {
+        true => out.write_all(message(&String::from_utf8_lossy(bytes).replace("\r\n", "\n")).as_bytes())?,
+        false => out.write_all(bytes)?,
+    }
+    out.flush()
+}
+
+/// Prints a line about a change that was made. The change stays if the line cannot be printed.
+pub fn done(text: impl Display) -> Result<(), Failure> {
+    line(message(&text.to_string()))
+        .map_err(|failure| failure.hint("the command did its work; only its output is missing"))
+}
+
+/// Prints one line about a write: `ok revision 7`, or JSON.
+pub fn written(written: &Written, key: &str, json: bool) -> Result<(), Failure> {
+    done(match (json, written.revision) {
+        (true, revision) => {
+            let mut reply =
+                serde_json::json!({ "key": key, "revision": revision, "leaderId": written.leader });
+            if let Some(lease) = written.lease {
+                reply["lease"] = lease.to_string().into();
+            }
+            reply.to_string()
+        }
+        (false, Some(revision)) => format!("ok revision {revision}"),
+        (false, None) => "ok".to_owned(),
+    })
+}
+
+/// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
+pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
+    more(write_data(&[line.as_ref(), b"\n"].concat()))
+}
+
+/// Prints a line of a table whose end is not known. If nobody reads it any more, the command ends, without an
+/// error.
+pub fn row(line: impl Display) -> Result<(), Failure> {
+    let mut out = anstream::stdout();
+    more(writeln!(out, "{line}").and_then(|()| out.flush()))
+}
+
+fn more(printed: io::Result<()>) -> Result<(), Failure> {
+    match printed {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::passed(0)),
+        printed => complete(printed),
+    }
+}
+
+/// A table with aligned columns. The last line has a line end, too.
+pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let lines: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let widest =
+        |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
+    let widths: [usize; N] = std::array::from_fn(widest);
+
+    let mut text = String::new();
+    for line in &lines {
+        for (cell, width) in line.iter().zip(widths) {
+            text.push_str(&format!("{cell:<width$}  "));
+        }
+        text.truncate(text.trim_end().len());
+        text.push('\n');
+    }
+    text
+}
+
+/// A text of a user for a cell of a table: all its control characters are escaped.
+pub fn cell(text: &str) -> Cow<'_, str> {
+    escaped(text, &[])
+}
+
+/// A text of several lines, without other control characters.
+fn message(text: &str) -> Cow<'_, str> {
+    escaped(text, &['\n', '\t'])
+}
+
+/// A value for a cell of a table, in one line.
+pub fn value_cell(value: &Value) -> String {
+    cell(&one_line(&value.to_json().0)).into_owned()
+}
+
+/// The beginning of a value, for a cell of a table.
+pub fn value_excerpt(value: &Value) -> String {
+    excerpt(&value_cell(value)).into_owned()
+}
+
+/// JSON in one line. It has line ends only between its parts, where a space means the same.
+pub fn one_line(json: &str) -> String {
+    json.replace(['\n', '\r'], " ")
+}
+
+/// A key with its value, for a line of a table.
+pub fn key_value(entry: &KeyValue) -> String {
+    format!("{}  {}", cell(&entry.key.to_string()), value_cell(&entry.value))
+}
+
+/// The beginning of a long text.
+pub fn excerpt(text: &str) -> Cow<'_, str> {
+    match text.char_indices().nth(EXCERPT_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
+}
+
+/// The number of keys in words.
+pub fn keys(count: u64) -> String {
+    if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
+}
+
+/// A list that is printed while it is read, so that it may be longer than the memory.
+pub struct List {
+    format: Format,
+    is_empty: bool,
+}
+
+impl List {
+    pub fn new(format: Format) -> Self {
+        Self { format, is_empty: true }
+    }
+
+    /// Prints some items, each in its form for the format.
+    pub fn add(&mut self, items: impl IntoIterator<Item = Vec<u8>>) -> Result<(), Failure> {
+        let items: Vec<Vec<u8>> = items.into_iter().collect();
+        if items.is_empty() { Ok(()) } else { data(self.part(&items)) }
+    }
+
+    /// The text for some items: each has a line, and in JSON, all are parts of one array.
+    fn part(&mut self, items: &[Vec<u8>]) -> Vec<u8> {
+        let start = if std::mem::take(&mut self.is_empty) { "[" } else { "," };
+        match self.format {
+            Format::Json => [start.as_bytes(), &items.join(&b",\n"[..])].concat(),
+            Format::Table | Format::Jsonl | Format::Raw => items.join(&b'\n'),
+        }
+    }
+
+    pub fn end(self) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => data(if self.is_empty { "[]" } else { "]" }),
+            Format::Table | Format::Jsonl | Format::Raw => Ok(()),
+        }
+    }
+}
+
+/// Escapes control characters as JSON does, so that JSON stays valid.
+fn escaped<'a>(text: &'a str, except: &[char]) -> Cow<'a, str> {
+    let is_harmful = |c: char| c.is_control() && !except.contains(&c);
+    if !text.contains(is_harmful) {
+        return text.into();
+    }
+    let escape = |c: char| if is_harmful(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    text.chars().map(escape).collect::<String>().into()
+}
+
+/// A bar for work on many keys. It is visible only if standard error is a terminal.
+pub fn progress(keys: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} keys, {eta} left");
+    ProgressBar::new(keys).with_style(style.expect("a template"))
+}
+
+/// Prints a line on standard error. If that fails, there is no other place to report it.
+pub fn note(text: impl Display) {
+    let _ = writeln!(anstream::stderr(), "{}", message(&text.to_string()));
+}
+
+/// Prints an error on standard error.
+pub fn error(text: &str) {
+    let red = anstyle::AnsiColor::Red.on_default().bold();
+    let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(text));
+}
+
+fn complete(printed: io::Result<()>) -> Result<(), Failure> {
+    match printed {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(Failure::error(format!("cannot write to standard output: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_no_control_characters_of_users() {
+        assert_eq!(escaped("a\tö\n", &['\t', '\n']), "a\tö\n");
+        assert_eq!(cell("\u{1b}[31m\u{9b}2J\r\n"), "\\u001b[31m\\u009b2J\\u000d\\u000a");
+        assert_eq!(value_cell(&Value::Json("{\n\"a\": 1}".into())), "{ \"a\": 1}");
+    }
+
+    #[test]
+    fn a_long_text_is_cut_between_characters() {
+        assert_eq!(excerpt(&"ö".repeat(EXCERPT_CHARS)), "ö".repeat(EXCERPT_CHARS));
+        assert_eq!(excerpt(&"ö".repeat(EXCERPT_CHARS + 1)), format!("{}…", "ö".repeat(EXCERPT_CHARS)));
+    }
+
+    #[test]
+    fn a_list_in_parts_is_one_json_array() {
+        let mut list = List::new(Format::Json);
+        let parts = [list.part(&[b"1".to_vec(), b"2".to_vec()]), list.part(&[b"3".to_vec()]), b"]".to_vec()];
+        assert_eq!(serde_json::from_slice::<Vec<u8>>(&parts.concat()).expect("JSON"), [1, 2, 3]);
+        let mut list = List::new(Format::Jsonl);
+        assert_eq!(list.part(&[b"1".to_vec(), b"2".to_vec()]), b"1\n2");
+    }
+}
