@@ -8,6 +8,7 @@ import { health, watchHealth } from "./shared/health.js";
 import { ask, logIn, logOut, user } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
+import { shorten } from "./keys/names.js";
 import { makeLabScreen } from "./lab/lab.js";
 import { makeOperateScreen } from "./operate/operate.js";
 import { makeOverviewScreen } from "./overview/overview.js";
@@ -90,7 +91,7 @@ function showContact() {
 function showUser() {
   const button = document.getElementById("who");
   button.hidden = !user() && originStatus() !== 401;
-  setText(button, user() ? `${user()}: log out` : "Log in");
+  setText(button, user() ? `${shorten([user()])[0]}: log out` : "Log in");
 }
 
 /** Shows the link to the lab if `bellwether up --lab` runs the members. */
@@ -111,9 +112,8 @@ async function lookForLab() {
 document.getElementById("who").addEventListener("click", () => {
   if (!user()) return logIn(null);
   logOut();
-  dispatchEvent(new Event("bellwether-logout"));
-  learnRights();
-  showUser();
+  // Reloading closes the streams, and discards the keys and values that this user has read.
+  location.reload();
 });
 addEventListener("hashchange", route);
 // A hidden tab gets no animation frames.

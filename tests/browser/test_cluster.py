@@ -1,10 +1,11 @@
 """The Cluster screen: the leader, the state of each member, and the last events."""
 
 import re
+import subprocess
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually
+from support import BELLWETHER, eventually, free_ports
 
 
 def cells(page, label):
@@ -168,3 +169,26 @@ def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
     page.reload()
     expect(top).to_have_text(scale)
     assert scale
+
+
+@pytest.fixture
+def pods(tmp_path):
+    """The URL of a cluster whose members are named like the pods of a StatefulSet."""
+    first = free_ports()
+    urls = [f"http://127.0.0.1:{first + index}" for index in range(3)]
+    processes = []
+    for index in range(3):
+        flags = ["--node-id", f"production-bellwether-{index}", "--port", str(first + index), "--peers", ",".join(urls)]
+        command = [BELLWETHER, "serve", *flags, "--advertise-url", urls[index], "--data-dir", tmp_path / str(index)]
+        processes.append(subprocess.Popen(command))
+    eventually(lambda: subprocess.run([BELLWETHER, "status", "--endpoint", urls[0]], check=False).returncode == 0)
+    yield urls[0]
+    for process in processes:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.expects("net::ERR_")
+def test_members_with_long_names_stay_distinguishable(page, pods):
+    page.goto(f"{pods}/#cluster")
+    expect(page.locator(".ring .node .name")).to_have_text([f"…llwether-{index}" for index in range(3)])

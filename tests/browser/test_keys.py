@@ -216,6 +216,32 @@ def test_long_names_stay_distinguishable(page, cluster, kind):
     expect(page.locator("img")).to_have_count(0)
 
 
+def test_a_long_key_leaves_its_value_on_the_screen(page, cluster):
+    key = f"tall/{'x' * 4000}"
+    cluster.put(key, 1)
+    open_key(page, cluster, key)
+    expect(page.get_by_role("button", name="Save", exact=True)).to_be_in_viewport()
+
+
+@pytest.mark.parametrize("character", ["\n", "\u202e"], ids=["newline", "right-to-left override"])
+def test_control_characters_cannot_disguise_a_key(page, cluster, character):
+    key, shown = f"disguised/a{character}b", f"a\\u{ord(character):04x}b"
+    cluster.put(key, 1)
+    page.goto(f"{cluster.url}/#keys?prefix=disguised/")
+    row(page, shown).click()
+    page.get_by_role("button", name="Delete", exact=True).click()
+    expect(page.locator(".editor h2")).to_have_text(f"disguised/{shown}")
+    expect(page.get_by_role("dialog")).to_contain_text(f"Delete disguised/{shown}?")
+
+
+@pytest.mark.parametrize("key", [".", ".."])
+def test_a_key_that_fits_into_no_path_is_explained(page, cluster, key):
+    open_key(page, cluster, key)
+    expect(page.get_by_text("Cannot read the key: a browser cannot put this name into a URL")).to_be_visible()
+    store(page, "1")
+    expect(page.get_by_text("The key was not saved: a browser cannot")).to_be_visible()
+
+
 def test_a_folder_has_a_url(page, cluster):
     for key in ["site/eu/paris", "site/us/austin"]:
         cluster.put(key, key)

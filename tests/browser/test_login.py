@@ -5,12 +5,15 @@ from playwright.sync_api import expect
 from support import log_in
 
 pytestmark = pytest.mark.expects("status of 401")
+LONG_USER = "x" * 200
 
 
 @pytest.fixture(scope="module")
 def secured(plain):
     """Root may do everything, bob may only read, and carol may only read one prefix."""
     plain.put("config/color", "green")
+    plain.put("secret", "classified")
+    plain.run("user", "add", LONG_USER, text="rabbit")
     plain.run("role", "add", "reader")
     plain.run("role", "grant-permission", "reader", "read", "", "--prefix")
     plain.run("user", "add", "bob", text="rabbit")
@@ -100,3 +103,29 @@ def test_a_declined_login_is_not_asked_for_again(page, secured):
     page.get_by_role("button", name="Log in").click()
     log_in(page, "root", "change-me")
     expect(page.locator(".health .badge")).to_have_text("Healthy")
+
+
+@pytest.mark.expects("status of 403")
+@pytest.mark.parametrize("end", ["logout", "expiry"])
+def test_the_next_user_sees_nothing_that_the_previous_one_has_read(page, secured, end):
+    page.goto(f"{secured.url}/#keys/secret")
+    log_in(page, "root", "change-me")
+    expect(page.get_by_label("Value")).to_have_value('"classified"')
+    if end == "logout":
+        page.get_by_role("button", name="root: log out").click()
+        expect(page.get_by_role("dialog")).to_be_visible()
+        expect(page.get_by_text("classified")).to_have_count(0)
+    else:
+        page.evaluate("sessionStorage.setItem('bellwether.token', 'expired')")
+        # Any request opens the dialog now, so it may already cover the button.
+        page.get_by_text("Export", exact=True).dispatch_event("click")
+
+    log_in(page, "carol", "rabbit")
+    expect(page.get_by_text("Cannot read the key: Permission denied for user carol")).to_be_visible()
+    expect(page.get_by_label("Value")).to_have_value("")
+
+
+def test_a_long_user_name_leaves_the_logout_on_the_screen(page, secured):
+    page.goto(secured.url)
+    log_in(page, LONG_USER, "rabbit")
+    expect(page.get_by_role("button", name="log out")).to_be_in_viewport(ratio=1)

@@ -48,6 +48,16 @@ def test_leadership_is_handed_over(page, cluster):
     expect(page.get_by_role("row", name=heir)).to_contain_text("leader")
 
 
+@pytest.mark.expects("net::ERR_")
+def test_a_dead_member_is_not_offered_the_leadership(page, cluster):
+    dead = next(name for name in ["node-2", "node-3"] if name != cluster.leader())
+    row = page.get_by_role("row", name=dead)
+    expect(row.get_by_role("button", name="Make leader")).to_be_visible()
+    cluster.run("node", "kill", dead, "--data-dir", str(cluster.log.parent / "data"))
+    expect(row).to_contain_text("unreachable")
+    expect(row.get_by_role("button", name="Make leader")).to_have_count(0)
+
+
 def test_old_versions_are_gone_after_a_compaction(page, cluster):
     old = cluster.put("compacted", "before")
     new = cluster.put("compacted", "after")

@@ -83,7 +83,7 @@ def test_locks_show_their_holders_and_waiters_as_text(page, plain):
         row = page.get_by_role("region", name="Locks").get_by_role("row", name="nightly")
         expect(row.get_by_role("cell").first).to_contain_text(holder)
         expect(row.get_by_role("cell").last).to_contain_text(waiter)
-    expect(page.get_by_text("Nobody holds a lock.")).to_be_visible()
+    expect(page.get_by_text("No locks are held.")).to_be_visible()
 
 
 def test_a_slow_request_is_listed_with_its_key(page, cluster):

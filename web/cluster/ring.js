@@ -5,6 +5,7 @@
 import { makeCities } from "./second-cluster.js";
 import { absenceOf, isOutOfSight, isReached, leader, member, members, on, roleOf } from "../shared/cluster.js";
 import { el, millis, setAttribute, setText, svg, reconcile } from "../shared/dom.js";
+import { sharedLength } from "../keys/names.js";
 import { makeMenus } from "./menu.js";
 import { beginWait, waitOf } from "./timers.js";
 import { makeTraffic } from "./traffic.js";
@@ -12,6 +13,8 @@ import { judge } from "./verdict.js";
 
 const WIDTH = 450;
 const HEIGHT = 470;
+/** The characters of a name that fit into a circle. */
+const MAX_LABEL = 12;
 /** Its middle is at the bottom edge of the points. */
 export const CROWN = "M-15 6L-18-9L-8-2L0-13L8-2L18-9L15 6Z";
 /** A leader hears every follower many times in this span. */
@@ -149,6 +152,15 @@ function describe(all) {
   return `${judge(all, all.filter(isReached)).title}. ${views.join("; ")}.`;
 }
 
+/** A long name keeps the part in which it differs from the most similar one, such as the number of a pod. */
+function labelOf({ name }, all) {
+  if (name.length <= MAX_LABEL) return name;
+  const shared = Math.max(0, ...all.map((other) => (other.name === name ? 0 : sharedLength(name, other.name))));
+  const kept = MAX_LABEL - 2;
+  const end = Math.min(name.length, Math.max(kept, shared + 2));
+  return `${end > kept ? "…" : ""}${name.slice(end - kept, end)}${end < name.length ? "…" : ""}`;
+}
+
 function makeNode() {
   return svg(
     "g",
@@ -182,7 +194,7 @@ function updateNode(group, node, places, all, awaitsVotes) {
   setAttribute(timer, "r", size + TIMER_GAP);
   setAttribute(body, "r", size);
   setAttribute(crown, "transform", `translate(0 ${-size - 3})`);
-  setText(name, node.name.length > 12 ? `${node.name.slice(0, 11)}…` : node.name);
+  setText(name, labelOf(node, all));
   // The rest of a long role is below the circle.
   setText(roleText, role.split(" ")[0]);
   setAttribute(termBack, "class", `term-back term-${(says?.term ?? 0) % 6}`);

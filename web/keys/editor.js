@@ -2,10 +2,10 @@
 // The editor follows the key while it is open, but never overwrites the text that the user is typing.
 
 import { askFirst, tell } from "../shared/dialog.js";
-import { bytes, el, number, saveFile, setText } from "../shared/dom.js";
+import { bytes, el, number, saveFile, setText, visible } from "../shared/dom.js";
 import { makeHistory } from "./history.js";
 import { ask, sameCluster, why } from "../shared/http.js";
-import { keyPath } from "./requests.js";
+import { fitsInPath, keyPath } from "./requests.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
 import { isJson, valueOf } from "./text.js";
 import { makeTimeToLive } from "./ttl.js";
@@ -92,7 +92,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     element.hidden = key === null && isReader();
     element.classList.toggle("read-only", isReader());
     ttl.show(stored?.lease ?? null);
-    setText(title, isNew && key === null ? "New key" : key);
+    setText(title, isNew && key === null ? "New key" : visible(key));
     nameField.hidden = key !== null;
     remove.hidden = download.hidden = facts.hidden = isNew;
     history.show(isNew ? null : { key, revision: stored.revision, version: stored.version, value: stored });
@@ -211,7 +211,7 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   const drop = async () => {
     const sure = await askFirst({
-      title: `Delete ${key}?`,
+      title: `Delete ${visible(key)}?`,
       text: "The key is deleted on all members. Its history stays readable until it is compacted.",
       button: "Delete",
       danger: true,
@@ -230,7 +230,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   const follow = async () => {
     const node = desk.node();
     const revision = node.says?.revision ?? 0;
-    if (key === null || revision === looked) return;
+    if (key === null || !fitsInPath(key) || revision === looked) return;
     looked = revision;
     const asked = key;
     const headers = etag ? { "If-None-Match": etag, ...cluster } : {};

@@ -24,7 +24,8 @@ export function shorten(names) {
   return names.map((name, index) => (name.length <= WHOLE ? name : abridge(name, forks(shared, index))));
 }
 
-function sharedLength(a, b) {
+/** The length of the common prefix. */
+export function sharedLength(a, b) {
   let length = 0;
   while (length < a.length && a[length] === b[length]) length++;
   return length;

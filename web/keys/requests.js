@@ -7,6 +7,7 @@ import { el, millis, reconcile, setText } from "../shared/dom.js";
 import { ask, curlLine, why } from "../shared/http.js";
 
 const SHOWN_REPLIES = 5;
+const NO_PATH = "a browser cannot put this name into a URL. Use the bellwether command instead.";
 
 /** Stands in for a member until the page hears one. */
 const ORIGIN = { name: location.host, url: location.origin, isDirect: true };
@@ -22,12 +23,15 @@ const WRITES = [
   ["all", "all: on the disks of all voters"],
 ];
 
+/** Browsers resolve these path segments by themselves, even if they are percent-encoded. */
+export function fitsInPath(name) {
+  return name !== "." && name !== "..";
+}
+
 /** A key as the end of a path, with its slashes where they can stay. */
 export function keyInPath(key) {
   const parts = key.split("/");
-  // Browsers resolve "." and ".." by themselves.
-  const isPlain = parts.every((part) => part !== "." && part !== "..");
-  return isPlain ? parts.map(encodeURIComponent).join("/") : encodeURIComponent(key);
+  return parts.every(fitsInPath) ? parts.map(encodeURIComponent).join("/") : encodeURIComponent(key);
 }
 
 export function keyPath(key) {
@@ -51,6 +55,7 @@ export function makeDesk() {
   const writeOptions = () => ({ ack: writes.value, ...(alone.checked ? {} : { forward: "true" }) });
 
   const request = async (method, key, { query = {}, headers = {}, body } = {}) => {
+    if (!fitsInPath(key)) return { status: 400, ok: false, json: { error: NO_PATH } };
     const promises = method === "GET" ? { consistency: reads.value } : writeOptions();
     const path = `${keyPath(key)}?${new URLSearchParams({ ...promises, ...query })}`;
     const asked = node();

@@ -48,7 +48,7 @@ function updateRow(row, node) {
   // Without a leader, the last known version stays.
   if (known) setText(version, known.version ?? "–");
   setText(address.firstChild, node.url);
-  makeLeader.hidden = !node.voter || leader() === node;
+  makeLeader.hidden = !node.voter || leader() === node || ["unreachable", "unknown"].includes(state);
   letVote.hidden = node.voter;
   // That this page cannot hear a member is no reason to remove it, unless the leader misses it too.
   const isStateKnown = isReached(node) || (leader() !== null && absenceOf(node) === "unreachable");

@@ -8,7 +8,7 @@ import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
 import { makeTable } from "./table.js";
 
 const LOOK_EVERY_MS = 5000;
-/** Of clients and of slow requests. `bellwether top` and the members' logs have more. */
+/** The row limit for clients and slow requests. `bellwether top` and the members' logs show more. */
 const MAX_ROWS = 10;
 const MAX_LOCKS = 50;
 
@@ -33,7 +33,7 @@ export function makeActivity() {
     Took: "figure",
     Ago: "figure",
   });
-  const locks = makePanel("Locks", "Nobody holds a lock.", {
+  const locks = makePanel("Locks", "No locks are held.", {
     Lock: "long",
     Holder: "long",
     "Fencing token": "figure",
@@ -68,7 +68,7 @@ export function makeActivity() {
  * panels, or resolves to the reply that failed.
  */
 function pollIfAllowed(panels, isAllowed, explanation, look) {
-  /** A member has refused what the page took to be allowed. It is not asked again for this login. */
+  /** Set after a 403 that the known permissions did not predict. Polling then stops until the next login. */
   let isDenied = false;
   addEventListener("bellwether-rights", () => (isDenied = false));
   const explain = (text) => panels.forEach((panel) => panel.explain(text));

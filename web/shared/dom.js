@@ -66,9 +66,9 @@ export function reconcile(parent, items, keyOf, make, update = () => {}) {
   for (const child of known.values()) child.remove();
 }
 
-/** Text in one line, with its control characters written as in JSON. */
+/** Text in one line, with control characters, including those that reverse its direction, escaped as in JSON. */
 export function visible(text) {
-  return text.replace(/\p{Cc}/gu, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
+  return text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
 /** 1234567 as 1,234,567. */

@@ -23,7 +23,6 @@ const MAX_BACKLOG = 200;
 
 /** The status of the relay's last reply: null before the first, 200 while it is open, 0 if it does not answer. */
 let relayStatus = null;
-let relay = null;
 /** The reply to /status at the page's origin. Behind a load balancer, the next one may come from another member. */
 let home = null;
 /** The members that the page follows, by name. */
@@ -43,7 +42,7 @@ export function homeName() {
 /** Listens to the relay for as long as the page is open. `onStranger(says)` gets the state of unfollowed members. */
 export async function listen(onStranger) {
   for (;;) {
-    relay = new AbortController();
+    const relay = new AbortController();
     const identity = await ask(null, "/status?limit=1", IDENTIFY);
     if (identity.json?.nodeId) home = identity.json;
     const status =
@@ -68,12 +67,6 @@ function untilLogin() {
   logIn(null);
   return loggedIn;
 }
-
-// An open stream would go on with the login that the user has ended.
-addEventListener("bellwether-logout", () => {
-  relay?.abort();
-  for (const follower of followers.values()) follower.direct?.abort();
-});
 
 /**
  * Calls `onEvent(name, data)` for each event of a member, and `onEnd()` whenever no way to it is left. Keeps

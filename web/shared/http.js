@@ -16,6 +16,8 @@ const LOOPBACK = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\]|\[::ff
 let login = null;
 /** The user has closed the dialog. After that, only requests of the user open it again. */
 let declined = false;
+/** The user whose data the page may be showing, even after the token has expired. */
+let lastUser = user();
 
 export function user() {
   return sessionStorage.getItem(USER);
@@ -155,6 +157,12 @@ async function askForLogin(node) {
     if (reply.ok && reply.json?.token) {
       sessionStorage.setItem(TOKEN, reply.json.token);
       sessionStorage.setItem(USER, answer.name);
+      // Another user must not see what the previous one has read, or repeat that user's refused requests.
+      if (lastUser !== null && lastUser !== answer.name) {
+        location.reload();
+        return false;
+      }
+      lastUser = answer.name;
       dispatchEvent(new Event("bellwether-login"));
       return true;
     }
