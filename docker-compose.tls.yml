@@ -3,9 +3,6 @@
 #   docker compose cp node1:/secret/tls/ca.crt . && curl --cacert ca.crt https://localhost:4001/status
 # For real use put certificates of your own where `certs` writes these.
 
-x-healthcheck: &healthcheck
-  test: [CMD, bellwether, status, --ready, --endpoint, "https://localhost:4000", --cacert, /secret/tls/ca.crt]
-
 x-settings: &settings
   BELLWETHER_PEER_TRUSTED_CA_FILE: /secret/tls/peer-ca.crt
   BELLWETHER_CORS_ORIGINS: https://localhost:4001,https://localhost:4002,https://localhost:4003
@@ -23,7 +20,6 @@ services:
 
   node1:
     depends_on: {certs: {condition: service_completed_successfully}}
-    healthcheck: *healthcheck
     environment:
       <<: *settings
       PEERS: https://node2:4000,https://node3:4000
@@ -34,7 +30,6 @@ services:
 
   node2:
     depends_on: {certs: {condition: service_completed_successfully}}
-    healthcheck: *healthcheck
     environment:
       <<: *settings
       PEERS: https://node1:4000,https://node3:4000
@@ -45,7 +40,6 @@ services:
 
   node3:
     depends_on: {certs: {condition: service_completed_successfully}}
-    healthcheck: *healthcheck
     environment:
       <<: *settings
       PEERS: https://node1:4000,https://node2:4000

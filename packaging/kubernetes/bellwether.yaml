@@ -29,6 +29,8 @@ metadata:
   name: bellwether
 rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
+  # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -97,7 +99,7 @@ spec:
                 labelSelector: {matchLabels: {app: bellwether}}
       containers:
         - name: bellwether
-          image: bellwether:0.3.0
+          image: bellwether:0.4.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -137,6 +137,11 @@ def upgrade(name: str, values: str) -> None:
     run(f"helm upgrade {name} {CHART} --reuse-values --force-conflicts --set {values}")
 
 
+def signal(ordinal: int, name: str) -> None:
+    container = run(f"kubectl get pod kv-{ordinal} -o jsonpath='{{.status.containerStatuses[0].containerID}}'")
+    run(f"ctr --namespace k8s.io tasks kill --signal {name} {container.split('/')[-1]}")
+
+
 def lifecycle() -> None:
     run(f"helm install kv {CHART} --wait")
     cluster, secret = Cluster("kv"), "kubectl get secret kv -o jsonpath={.data}"
@@ -166,6 +171,19 @@ def lifecycle() -> None:
         run("kubectl wait --for=delete pods -l app=kv --timeout=60s")
         refused("helm test kv", "failed")
         upgrade("kv", "replicas=3")
+
+    with cluster.step("started too small, without the first volume", may_fail=True):
+        upgrade("kv", "replicas=0")
+        run("kubectl wait --for=delete pods -l app=kv --timeout=60s && kubectl delete pvc data-kv-0")
+        upgrade("kv", "replicas=1")
+        eventually(lambda: "data-kv-1" in run("kubectl logs kv-0") and "waiting" in run("kubectl logs kv-0"))
+        upgrade("kv", "replicas=3")
+
+    with cluster.step("a scale-down that would cost the quorum is refused", may_fail=True):
+        signal(1, "STOP")
+        run("kubectl wait --for=condition=Ready=false pod/kv-1 --timeout=60s")
+        refused(f"helm upgrade kv {CHART} --reuse-values --force-conflicts --set replicas=2", "no quorum")
+        signal(1, "CONT")
 
 
 def secure() -> None:
@@ -257,9 +275,7 @@ def traefik() -> None:
         # Each pod in turn, because only one has Traefik's watch, and only one leads.
         for ordinal in range(3):
             with cluster.step(f"kv-{ordinal} is killed", may_fail=True):
-                container = "{.status.containerStatuses[0].containerID}"
-                container = run(f"kubectl get pod kv-{ordinal} -o jsonpath='{container}'").split("/")[-1]
-                run(f"ctr --namespace k8s.io tasks kill --signal KILL {container}")
+                signal(ordinal, "KILL")
                 route(f"after-{ordinal}")
                 assert is_routed("before")
     finally:

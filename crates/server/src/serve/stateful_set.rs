@@ -3,7 +3,7 @@
 //! A pod cannot tell a restart from a scale-down, nor a new cluster from a lost volume, but the size of its set can:
 //!
 //! - A pod without data asks all other pods of the set. It joins a cluster that any of them has, and founds one only
-//!   when all of them have answered that they have none.
+//!   when all of them have answered that they have none, and no pod beyond the size has left a volume behind.
 //! - A pod that is stopped while its ordinal is beyond the size removes itself first. It votes until that is
 //!   committed, so even three nodes can become one.
 //! - The leader removes such pods if they do not answer, because a pod that was down has not removed itself.
@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use http::Method;
+use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use bellwether_base::env::Disk;
-use bellwether_client::{Client, Login, Tls};
+use bellwether_client::{Client, Login, Tls, encode_key};
 use bellwether_node::Node;
 use bellwether_node::config::{Config, Pod};
 
@@ -38,7 +39,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 const MAX_SIZE: u32 = 64;
 
 /// Asks the API once. The kubelet replaces the token every hour, so the files are read each time.
-async fn ask_size(pod: &Pod) -> anyhow::Result<u32> {
+async fn ask(group: &str, resource: &str, kind: &str) -> anyhow::Result<Value> {
     let variable =
         |name: &str| std::env::var(name).with_context(|| format!("{name} is not set, so this is no pod"));
     let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
@@ -54,42 +55,85 @@ async fn ask_size(pod: &Pod) -> anyhow::Result<u32> {
     let tls = Tls { ca: Some(Path::new(ACCOUNT).join("ca.crt")), ..Tls::default() };
     let client = Client::with([&url], Some(&Login::Token(read("token")?)), &tls)?;
 
-    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}/scale", read("namespace")?, pod.set);
+    let path = format!("/{group}/namespaces/{}/{resource}", read("namespace")?);
     let answer = timeout(API_TIMEOUT, client.exchange(&url, Method::GET, &path, String::new())).await;
     let (status, text) = answer.with_context(|| format!("{url} did not answer"))??;
-    let answer: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-    if status != 200 || answer["kind"] != "Scale" {
+    let answer: Value = serde_json::from_str(&text).unwrap_or_default();
+    if status != 200 || answer["kind"] != kind {
         bail!("{url} answered with status {status}: {}", answer["message"].as_str().unwrap_or("no reason"));
     }
-    // The API leaves out a size of 0.
-    Ok(answer["spec"]["replicas"].as_u64().unwrap_or(0).try_into()?)
+    Ok(answer)
 }
 
-async fn size(pod: &Pod, patience: Duration) -> anyhow::Result<u32> {
+async fn ask_scale(pod: &Pod) -> anyhow::Result<Value> {
+    ask("apis/apps/v1", &format!("statefulsets/{}/scale", pod.set), "Scale").await
+}
+
+async fn ask_size(pod: &Pod) -> anyhow::Result<u32> {
+    // The API leaves out a size of 0.
+    Ok(ask_scale(pod).await?["spec"]["replicas"].as_u64().unwrap_or(0).try_into()?)
+}
+
+/// The volume claims of pods beyond the size. They have the labels that the set selects.
+async fn ask_surplus_claims(pod: &Pod, size: u32) -> anyhow::Result<Vec<String>> {
+    let scale = ask_scale(pod).await?;
+    let selector = scale["status"]["selector"].as_str().context("the StatefulSet has no selector")?;
+    let selector = encode_key(selector).map_err(anyhow::Error::msg)?;
+    let resource = format!("persistentvolumeclaims?labelSelector={selector}");
+    let claims = ask("api/v1", &resource, "PersistentVolumeClaimList").await?;
+
+    // A claim is named TEMPLATE-SET-ORDINAL.
+    let is_surplus =
+        |name: &&str| name.match_indices('-').any(|(at, _)| pod.is_surplus(&name[at + 1..], size));
+    let names =
+        claims["items"].as_array().into_iter().flatten().filter_map(|it| it["metadata"]["name"].as_str());
+    Ok(names.filter(is_surplus).map(str::to_owned).collect())
+}
+
+async fn retry<T, F: Future<Output = anyhow::Result<T>>>(
+    patience: Duration,
+    attempt: impl Fn() -> F,
+) -> anyhow::Result<T> {
     let deadline = Instant::now() + patience;
     loop {
-        match ask_size(pod).await {
+        match attempt().await {
             Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-            size => {
-                return size.with_context(|| format!("cannot get the size of the StatefulSet {}", pod.set));
-            }
+            result => return result,
         }
     }
 }
 
+async fn size(pod: &Pod, patience: Duration) -> anyhow::Result<u32> {
+    let size = retry(patience, || ask_size(pod)).await;
+    size.with_context(|| format!("cannot get the size of the StatefulSet {}", pod.set))
+}
+
 /// Fills in the peers for a start, and makes room in the directory of a removed member.
 pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()> {
+    const NEEDS_API: &str = "a pod without data needs the Kubernetes API (FOLLOW_STATEFUL_SET)";
     let Some(pod) = &config.pod else { return Ok(()) };
     let was_removed = Node::set_aside_if_removed(disk)?;
-    let size = match Node::has_member(disk) {
+    let has_member = Node::has_member(disk);
+    let size = match has_member {
         true => size(pod, Duration::ZERO).await.unwrap_or(0),
-        false => size(pod, START_PATIENCE)
-            .await
-            .context("a pod without data needs the Kubernetes API (FOLLOW_STATEFUL_SET)")?,
+        false => size(pod, START_PATIENCE).await.context(NEEDS_API)?,
     };
     config.peers = pod.peers(size.min(MAX_SIZE));
     // The other founders would not ask a pod that is about to be deleted.
     config.joins = was_removed || pod.ordinal >= size;
+    if has_member || config.joins {
+        return Ok(());
+    }
+
+    // Nobody can ask a pod that does not run, and its volume may hold a member of a stopped cluster.
+    let claims = retry(START_PATIENCE, || ask_surplus_claims(pod, size)).await.context(NEEDS_API)?;
+    if !claims.is_empty() {
+        tracing::info!(
+            "This pod can only join a cluster, because {} may hold one. If no other pod has data, scale the StatefulSet back to its old size. To found a new cluster instead, delete those claims and then the pods",
+            claims.join(" and ")
+        );
+        config.joins = true;
+    }
     Ok(())
 }
 

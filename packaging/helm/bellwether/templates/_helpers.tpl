@@ -1,5 +1,29 @@
 {{- define "bellwether.name" -}}
-{{ .Values.name | default .Release.Name }}
+{{- $name := .Values.name | default .Release.Name }}
+{{- /* The name begins those of Services and labels, and YAML must not read it as a boolean or null. */}}
+{{- if or (not (regexMatch "^[a-z]([-a-z0-9]{0,44}[a-z0-9])?$" $name)) (has $name (list "true" "false" "null" "yes" "no" "on" "off" "y" "n")) }}
+  {{- fail (printf "%q cannot name a cluster; add --set name=NAME with a letter and up to 45 more letters, digits or dashes" $name) }}
+{{- end }}
+{{- $name }}
+{{- end }}
+
+{{/* Removing a member needs a quorum before and after. Without one, Kubernetes would stop the pods anyway. */}}
+{{- define "bellwether.checkScaleDown" -}}
+{{- $name := include "bellwether.name" . }}
+{{- $size := int .Values.replicas }}
+{{- $now := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- if and (gt $size 0) (lt $size $now) }}
+  {{- $ready := 0 }}
+  {{- range $ordinal := until $size }}
+    {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $ordinal) }}
+    {{- range dig "status" "conditions" list $pod }}
+      {{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = add1 $ready }}{{ end }}
+    {{- end }}
+  {{- end }}
+  {{- if le (mul $ready 2) $size }}
+    {{- fail (printf "only %d of the %d pods that would remain are ready, which is no quorum; repair them first" $ready $size) }}
+  {{- end }}
+{{- end }}
 {{- end }}
 
 {{- define "bellwether.url" -}}

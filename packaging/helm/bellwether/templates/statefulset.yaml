@@ -1,4 +1,5 @@
 {{- $name := include "bellwether.name" . -}}
+{{- include "bellwether.checkScaleDown" . -}}
 # The members that remain must be a majority, so no more than one may be stopped on purpose.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
