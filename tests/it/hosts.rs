@@ -83,9 +83,11 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
 #[test]
 fn a_check_fails_where_the_start_would() {
     let dir = tempfile::tempdir().expect("a directory");
-    let [data, audit, file] =
-        ["data", "missing/audit.log", "file"].map(|name| dir.path().join(name).display().to_string());
+    let [data, audit, file, link, socket] = ["data", "missing/audit.log", "file", "link", "socket"]
+        .map(|name| dir.path().join(name).display().to_string());
     std::fs::write(&file, "").expect("written");
+    std::os::unix::fs::symlink(&audit, &link).expect("a link");
+    let _socket = UnixDatagram::bind(&socket).expect("a socket");
     let check = |flags: &[&str]| bellwether(&[&["serve", "--check", "--port=0"], flags].concat());
 
     assert!(check(&["--data-dir", &data, "--audit-log-file", &format!("{data}/audit.log")]).status.success());
@@ -93,9 +95,15 @@ fn a_check_fails_where_the_start_would() {
         (&["--data-dir", &data, "--audit-log-file", &audit][..], "AUDIT_LOG_FILE"),
         (&["--data-dir", &format!("{file}/data")], "DATA_DIR"),
         (&["--data-dir", &data, "--listen", "192.0.2.1"], "cannot listen"),
+        (&["--data-dir", &data, "--audit-log-file", &format!("{data}-logs/")], "AUDIT_LOG_FILE"),
+        (&["--data-dir", &data, "--audit-log-file", &link], "AUDIT_LOG_FILE"),
+        (&["--data-dir", &data, "--audit-log-file", &socket], "AUDIT_LOG_FILE"),
+        (&["--data-dir", &data, "--listen-client-urls", &format!("unix://{file}")], "LISTEN_CLIENT_URLS"),
+        (&["--data-dir", &data, "--listen-client-urls=http://0.0.0.0:2379,http://[::]:2379"], "overlaps"),
+        (&["--listen-client-urls=http://[::1]:2379", "--listen-metrics-urls=http://[::1]:2379"], "overlaps"),
     ] {
         let output = check(flags);
         assert!(!output.status.success() && told(&output).contains(says), "{output:?}");
     }
-    assert_eq!(dir.path().read_dir().expect("listed").count(), 1, "a check changes nothing");
+    assert_eq!(dir.path().read_dir().expect("listed").count(), 3, "a check changes nothing");
 }

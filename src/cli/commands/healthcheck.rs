@@ -37,8 +37,11 @@ impl Healthcheck {
         let tls = Tls { trusts_anybody: url.starts_with("https:"), ..Tls::default() };
         let client = Client::with([url], None, &tls)?;
         let asking = client.exchange(&client.endpoints()[0], Method::GET, "/readyz/replica", String::new());
-        let hint = "if the node demands client certificates, give it LISTEN_METRICS_URLS";
-        match endpoints::request(Call::Read, asking).map_err(|failure| failure.hint(hint))? {
+        let explain = |failure: Failure| match tls.trusts_anybody {
+            true => failure.hint("if the node demands client certificates, give it LISTEN_METRICS_URLS"),
+            false => failure.hint("is the node running? `--url` names another address"),
+        };
+        match endpoints::request(Call::Read, asking).map_err(explain)? {
             (200, _) => output::line("ok"),
             (_, why) => Err(Failure::error(output::cell(&why))),
         }

@@ -113,6 +113,53 @@ impl ListenSettings {
     }
 }
 
+impl Listeners {
+    /// Every address that a node binds, with the setting that chooses it. `main` is that of `LISTEN` and `PORT`.
+    pub fn addresses(&self, main: SocketAddr) -> Vec<(&'static str, ListenAddress)> {
+        let mut all = vec![("PORT", ListenAddress::Tcp(main))];
+        for url in &self.clients {
+            // One address may be there twice, with http and with https.
+            let client = ("LISTEN_CLIENT_URLS", url.address.clone());
+            if !all.contains(&client) {
+                all.push(client);
+            }
+        }
+        all.extend(self.members.iter().map(|url| ("LISTEN_PEER_URLS", url.address.clone())));
+        all.extend(self.probes.iter().map(|url| ("LISTEN_METRICS_URLS", url.address.clone())));
+        all
+    }
+
+    /// The system would only say that the second address is in use, as if another process had it.
+    pub(super) fn check_overlaps(&self, check: &mut SettingsCheck, main: SocketAddr) {
+        let all = self.addresses(main);
+        for (index, (setting, address)) in all.iter().enumerate() {
+            if let Some((first, taken)) = all[..index].iter().find(|(_, other)| other.overlaps(address)) {
+                check.problem(setting, format!("{address} overlaps {taken} of {first}: choose another one"));
+            }
+        }
+    }
+}
+
+impl ListenAddress {
+    fn overlaps(&self, other: &Self) -> bool {
+        let (Self::Tcp(a), Self::Tcp(b)) = (self, other) else { return self == other };
+        // `::` includes IPv4. Other systems let a specific address be bound beside a wildcard.
+        let includes = |all: &SocketAddr, one: &SocketAddr| {
+            cfg!(target_os = "linux") && all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
+        };
+        a.port() == b.port() && a.port() != 0 && (a == b || includes(a, b) || includes(b, a))
+    }
+}
+
+impl fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => address.fmt(f),
+            Self::Unix(path) => path.display().fmt(f),
+        }
+    }
+}
+
 /// Parses the URLs of a setting. `has_certificate` says whether they may use TLS.
 fn listen_urls(
     check: &mut SettingsCheck,

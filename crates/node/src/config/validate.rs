@@ -153,6 +153,9 @@ impl Settings {
         });
         let tls = tls.unwrap_or_default();
         let listeners = self.listen_urls.validate(&mut check, &tls);
+        if let Some(ip) = listen.as_ref().and_then(|ip| ip.parse::<std::net::IpAddr>().ok()) {
+            listeners.check_overlaps(&mut check, (ip, self.port).into());
+        }
         // Members of a port of their own use TLS if they have a certificate, whatever their URLs begin with.
         if listeners.client_urls.is_empty() || tls.members.is_none() {
             check_schemes(&mut check, &tls, peers.iter().flatten(), advertise_url.iter().flatten());

@@ -2,8 +2,10 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "only the real process has a host")]
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use anyhow::{Context, bail};
@@ -12,7 +14,10 @@ use bellwether_base::env::disk::sync_data;
 use bellwether_base::env::lines::LineFile;
 use bellwether_base::env::net::{Net, RealNet};
 use bellwether_base::env::process;
-use bellwether_node::config::{Config, ListenAddress, Listeners, Memory};
+use bellwether_node::config::{Config, ListenAddress, Memory};
+
+/// The room for the first segment of the log and an empty table.
+const FIRST_FILES_BYTES: usize = 3 << 20;
 
 /// Fails if the start would. Returns notes about what may change until then, such as a port that is in use.
 /// Unless `needs_addresses`, an address that this machine does not have is only a note, too.
@@ -52,8 +57,11 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
     let absolute = std::path::absolute(dir)?;
     let existing = absolute.ancestors().find(|place| place.symlink_metadata().is_ok()).unwrap_or(&absolute);
     let cannot = |action: &str| format!("cannot {action} a file in {}", existing.display());
-    let file = tempfile::tempfile_in(existing).with_context(|| cannot("create"))?;
+    let mut file = tempfile::tempfile_in(existing).with_context(|| cannot("create"))?;
     file.try_lock().map_err(io::Error::from).with_context(|| cannot("lock"))?;
+    if !dir.join("identity").exists() {
+        file.write_all(&vec![1; FIRST_FILES_BYTES]).with_context(|| cannot("write"))?;
+    }
     sync_data(&file).with_context(|| cannot("sync"))?;
 
     // A restore or a copy that another user has made leaves files that this one can only read.
@@ -76,33 +84,53 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
 
 /// A file that the start appends to, or creates.
 fn check_file(file: &Path, data_dir: &Path) -> io::Result<()> {
-    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match fs::metadata(file) {
         // To open a pipe would wait for its reader, and to close it would end that reader's input.
-        Ok(found) if !found.is_file() && !found.is_dir() => Ok(()),
+        Ok(found) if found.file_type().is_fifo() => Ok(()),
         Ok(_) => OpenOptions::new().append(true).open(file).map(drop),
-        Err(_) if !dir.exists() && std::path::absolute(data_dir)?.starts_with(std::path::absolute(dir)?) => {
-            Ok(())
-        }
-        Err(_) => tempfile::tempfile_in(dir).map(drop),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Err(_) => match fs::read_link(file) {
+            // Opening a dangling link creates its target. A loop of links has failed above.
+            Ok(target) => check_file(&parent(file).join(target), data_dir),
+            Err(_) => check_new_file(file, data_dir),
+        },
     }
 }
 
-async fn check_addresses(config: &Config, are_needed: bool) -> anyhow::Result<Vec<String>> {
-    let Listeners { clients, members, probes, .. } = &config.listeners;
-    let mut addresses = vec![SocketAddr::new(config.listen.parse()?, config.port)];
-    for url in clients.iter().chain(members).chain(probes) {
-        match &url.address {
-            ListenAddress::Tcp(address) if !addresses.contains(address) => addresses.push(*address),
-            ListenAddress::Tcp(_) => {}
-            ListenAddress::Unix(path) => {
-                check_file(path, &config.data_dir).with_context(|| format!("cannot listen on {url}"))?
-            }
-        }
+fn check_socket(path: &Path, data_dir: &Path) -> io::Result<()> {
+    std::os::unix::net::SocketAddr::from_pathname(path)?;
+    match fs::symlink_metadata(path) {
+        Ok(found) if !found.file_type().is_socket() => Err(io::Error::other("a file of that name exists")),
+        _ => check_new_file(path, data_dir),
     }
+}
 
+fn check_new_file(file: &Path, data_dir: &Path) -> io::Result<()> {
+    if file.as_os_str().as_bytes().ends_with(b"/") {
+        return Err(ErrorKind::IsADirectory.into());
+    }
+    let dir = parent(file);
+    let is_created_first =
+        !dir.exists() && std::path::absolute(data_dir)?.starts_with(std::path::absolute(dir)?);
+    if is_created_first { Ok(()) } else { tempfile::tempfile_in(dir).map(drop) }
+}
+
+fn parent(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+async fn check_addresses(config: &Config, are_needed: bool) -> anyhow::Result<Vec<String>> {
     let mut notes = Vec::new();
-    for address in addresses {
+    for (setting, address) in config.listeners.addresses(SocketAddr::new(config.listen.parse()?, config.port))
+    {
+        let address = match address {
+            ListenAddress::Tcp(address) => address,
+            ListenAddress::Unix(path) => {
+                let cannot = || format!("{setting}: cannot listen on {}", path.display());
+                check_socket(&path, &config.data_dir).with_context(cannot)?;
+                continue;
+            }
+        };
         match RealNet.bind(&address.ip().to_string(), address.port()).await {
             Ok(_) => {}
             // The node or the etcd that this one will replace may still be running.
@@ -113,7 +141,7 @@ async fn check_addresses(config: &Config, are_needed: bool) -> anyhow::Result<Ve
                 notes.push(format!("a start could not listen on {address} here: {error}"))
             }
             Err(error) => {
-                bail!("cannot listen on {address}: {error}; check LISTEN, PORT and the LISTEN_*_URLS")
+                bail!("cannot listen on {address}: {error}; check LISTEN and {setting}")
             }
         }
     }
