@@ -24,7 +24,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::LazyLock;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::commands::docs;
 use self::commands::{
@@ -34,6 +34,7 @@ use self::commands::{
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
+use self::ui::help;
 
 /// The version, and the commit if the build knew it (`build.rs`).
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("BUILD_COMMIT") {
@@ -83,21 +84,21 @@ enum Command {
     Ls(ls::Ls),
     /// Add a number to a counter
     Incr(incr::Incr),
-    /// Make several changes at once, under conditions
+    /// Run a transaction: several operations at once, under conditions
     Txn(txn::Txn),
     /// Show the versions of a key, and what each of them changed
     History(history::History),
-    /// Give a key, or all keys with a prefix, the value of an earlier time
+    /// Restore a key, or all keys with a prefix, to an earlier state
     Revert(revert::Revert),
     /// Print changes as they happen, or run a command for each
     Watch(watch::Watch),
-    /// Write keys to a file in JSON, JSON Lines, YAML or .env
+    /// Export keys to a JSON, JSON Lines, YAML or .env file
     Export(export::Export),
-    /// Read keys from such a file or from a running etcd, or show the difference
+    /// Import keys from a JSON, YAML or .env file, a dump, or a running etcd
     Import(import::Import),
-    /// Make a file from a template and keys, and again when the keys change
+    /// Render a file from a template and keys, optionally after each change
     Template(template::Template),
-    /// Hold a lock while a command runs
+    /// Hold a lock while a command runs, or list the locks
     Lock(lock::Lock),
     /// Run a command only while this machine is the leader, or show the leader
     Elect(elect::Elect),
@@ -117,7 +118,7 @@ enum Command {
     Member(member::Member),
     /// Save, check or restore a backup
     Snapshot(snapshot::Snapshot),
-    /// Create a new cluster from the remaining nodes when a majority is lost permanently
+    /// Create a new cluster from the remaining nodes after a permanent quorum loss
     Recover(Box<recover::Recover>),
     /// Transfer the leadership to another node
     Leader(leader::Leader),
@@ -139,7 +140,7 @@ enum Command {
     Serve(serve::Serve),
     /// Run one node with the flags and variables of etcd
     Etcd(etcd::Etcd),
-    /// Succeed if the node on this machine serves reads, whatever the other members do
+    /// Check only the node on this machine, as the health check of a container
     Healthcheck(healthcheck::Healthcheck),
     /// Print a shell completion script
     Completions(man::Completions),
@@ -158,7 +159,12 @@ impl Cli {
         if program == Some(OsStr::new(etcd::PROGRAM)) {
             arguments.insert(1, etcd::PROGRAM.into());
         }
-        Self::parse_from(arguments)
+
+        let matches = help::arranged(Self::command()).try_get_matches_from(&arguments);
+        matches.and_then(|matches| Self::from_arg_matches(&matches)).unwrap_or_else(|error| {
+            let first_word = arguments.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+            help::suggestion(&error, first_word).unwrap_or_else(|| help::print(&error)).end_process()
+        })
     }
 
     pub fn run(self) -> Result<(), Failure> {
@@ -216,8 +222,6 @@ fn parse<T: clap::Args>(arguments: &[&str]) -> Result<T, clap::Error> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

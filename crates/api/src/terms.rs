@@ -1,6 +1,8 @@
 //! The terms on which a request is served: the permission that it needs, how long it may last, and the limit that
 //! counts it. Each protocol has a table that gives every request its terms.
 
+use bellwether_base::metrics::CallLabels;
+
 /// The permission that a request needs while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
@@ -64,6 +66,20 @@ impl Call {
     pub fn find<'a>(calls: &'a [Call], path: &str) -> Option<&'a Call> {
         let name = path.strip_prefix('/')?;
         calls.iter().find(|call| call.name == name)
+    }
+
+    /// The labels that etcd's metrics have for this call.
+    pub fn labels(&self) -> CallLabels {
+        let (grpc_service, grpc_method) = self.name.split_once('/').unwrap_or_default();
+        let grpc_type = match self.name {
+            "etcdserverpb.Watch/Watch" | "etcdserverpb.Lease/LeaseKeepAlive" => "bidi_stream",
+            "etcdserverpb.KV/RangeStream"
+            | "grpc.health.v1.Health/Watch"
+            | "etcdserverpb.Maintenance/Snapshot"
+            | "v3electionpb.Election/Observe" => "server_stream",
+            _ => "unary",
+        };
+        CallLabels { grpc_type, grpc_service, grpc_method }
     }
 
     /// The name without its package, such as `KV/Range`. Our metrics use it as a label.

@@ -1,6 +1,7 @@
 //! The node's counters and histograms, with names for Prometheus. This module depends on no other, so every
 //! module may count.
 
+mod calls;
 mod peers;
 pub mod quantile;
 pub mod requests;
@@ -15,6 +16,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+pub use calls::{CallLabels, CallMetrics, GrpcMetrics};
 pub use peers::{PeerMetrics, Peers};
 pub use timings::{Timings, Total};
 pub use traffic::{Counted, Traffic};
@@ -106,6 +108,30 @@ pub struct Counts {
     pub pending_events: Gauge,
     /// Bytes of connections with clients, in any protocol.
     pub clients: Traffic,
+    pub calls: GrpcMetrics,
+    /// The same as [`Metrics::peers`].
+    pub peers: Peers,
+}
+
+impl Counts {
+    pub fn call(&self, labels: CallLabels) -> CallMetrics {
+        self.calls.call(labels)
+    }
+
+    /// Counts a write as pending.
+    pub fn pending(&self) -> Pending<'_> {
+        Pending::new(&self.proposals_pending)
+    }
+
+    /// See [`Peers::member`].
+    pub fn peer(&self, id: String) -> PeerMetrics {
+        self.peers.member(id)
+    }
+
+    /// See [`Peers::incoming`].
+    pub fn peers_that_connect(&self) -> Traffic {
+        self.peers.incoming()
+    }
 }
 
 /// Counts a write, or other work, as pending until it is dropped.
@@ -176,8 +202,8 @@ impl Default for Metrics {
             watch_events: Counter::default(),
             certificate_ends: Family::default(),
             etcd: counts.clone(),
+            peers: counts.peers.clone(),
             counts,
-            peers: Peers::default(),
         }
     }
 }

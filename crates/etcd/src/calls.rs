@@ -4,7 +4,6 @@ use axum::body::Body;
 use http::{Extensions, Request, Response};
 use tonic::Status;
 
-use crate::metrics::CallLabels;
 use bellwether_api::terms::{Call, Life, Limit, Right, call, long, open, read, root, terms, transfer, write};
 
 /// The prefix of every path in the JSON gateway, and the prefix that older clients use instead.
@@ -175,20 +174,6 @@ pub static CALLS: &[Call] = &[
     ),
 ];
 
-/// The labels that etcd's metrics have for this call.
-pub fn labels(call: &Call) -> CallLabels {
-    let (grpc_service, grpc_method) = call.name.split_once('/').unwrap_or_default();
-    let grpc_type = match call.name {
-        "etcdserverpb.Watch/Watch" | "etcdserverpb.Lease/LeaseKeepAlive" => BOTH_STREAM,
-        "etcdserverpb.KV/RangeStream"
-        | "grpc.health.v1.Health/Watch"
-        | "etcdserverpb.Maintenance/Snapshot"
-        | "v3electionpb.Election/Observe" => "server_stream",
-        _ => "unary",
-    };
-    CallLabels { grpc_type, grpc_service, grpc_method }
-}
-
 /// Finds the call at a path of gRPC.
 pub fn find_call(path: &str) -> Option<&'static Call> {
     Call::find(CALLS, path)
@@ -218,7 +203,7 @@ pub fn find_json(path: &str) -> Option<&'static Call> {
 
 /// Whether the JSON gateway serves this path over a WebSocket, too.
 pub fn has_socket(path: &str) -> bool {
-    find_json(path).is_some_and(|call| labels(call).grpc_type == BOTH_STREAM)
+    find_json(path).is_some_and(|call| call.labels().grpc_type == BOTH_STREAM)
 }
 
 /// The status of a call that is not among `calls`.
@@ -246,7 +231,7 @@ mod tests {
         for (name, is_stream) in descriptors() {
             let call =
                 CALLS.iter().find(|call| call.name == name).unwrap_or_else(|| panic!("{name} is missing"));
-            assert_eq!(labels(call).grpc_type != "unary", is_stream, "{name}");
+            assert_eq!(call.labels().grpc_type != "unary", is_stream, "{name}");
             // A stream may be longer than any other reply.
             assert!(!is_stream || call.terms.limit == Limit::LongCalls, "{name} is a stream");
             assert!(!is_stream || call.terms.life != Life::Bounded, "{name} is a stream");

@@ -68,7 +68,7 @@ use bellwether_etcd_api::v3electionpb::election_server::ElectionServer;
 use bellwether_etcd_api::v3lockpb::lock_server::LockServer;
 use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 use calls::CALLS;
-use metrics::{CallMetrics, CallTable, GrpcMetrics};
+use metrics::{CallMetrics, CallTable};
 
 pub use direct::Direct;
 pub use error::Refused;
@@ -109,7 +109,6 @@ struct Common {
     over_json: bool,
     /// The metrics of each call, in the order of [`CALLS`].
     figures: CallTable,
-    metrics: GrpcMetrics,
 }
 
 /// Returns a shortcut for the most frequent calls, and a router that has each service under its own path and
@@ -121,14 +120,12 @@ pub fn services(
     long_reads: Arc<LongReadQueue>,
     registry: &mut Registry,
 ) -> (Direct, axum::Router) {
-    let metrics = GrpcMetrics::default();
-    metrics::register(&session, &metrics, registry);
+    metrics::register(&session, registry);
 
     let api = |over_json| {
         let (admission, long_calls, long_reads) = (admission.clone(), long_calls.clone(), long_reads.clone());
         let figures = CallTable::new(CALLS.len());
-        let common =
-            Common { admission, long_calls, long_reads, over_json, figures, metrics: metrics.clone() };
+        let common = Common { admission, long_calls, long_reads, over_json, figures };
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);
@@ -226,7 +223,7 @@ impl Api {
     }
 
     fn figures_of(&self, call: &'static Call) -> Option<&CallMetrics> {
-        let make = || self.common.metrics.call(calls::labels(call));
+        let make = || self.session.metrics().counts.call(call.labels());
         self.common.figures.get(CALLS.element_offset(call)?, make)
     }
 

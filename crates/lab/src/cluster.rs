@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 /// the node does.
 const PORTS: Range<u16> = 22_000..32_000;
 /// The ports of three nodes and their six links, and one that reserves them.
-pub(crate) const BLOCK: u16 = 10;
+pub const BLOCK: u16 = 10;
 /// The time to wait for the end of the cluster, because nodes drain before they stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The file with the output of the cluster.
@@ -89,7 +89,7 @@ fn free_ports(count: u16) -> u16 {
 
 /// Finds a block of [`BLOCK`] free ports, and returns the first. As long as the listener on its last port lives, no
 /// other process takes that block, even while the other ports are closed.
-pub(crate) fn reserve_block() -> io::Result<(u16, TcpListener)> {
+pub fn reserve_block() -> io::Result<(u16, TcpListener)> {
     let blocks = PORTS.len() as u16 / BLOCK;
     let start = rand::rng().random_range(0..blocks);
     let reserve = |block: u16| {

@@ -9,10 +9,12 @@
 mod listen;
 mod memory;
 mod pod;
+mod sections;
 mod settings;
 mod sources;
 mod tls;
 mod tokens;
+mod units;
 mod validate;
 
 use std::collections::BTreeMap;

@@ -84,7 +84,7 @@ impl Options {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             // `purge` decides instead.
             max_in_snapshot_log_to_keep: u64::MAX,
-            // A follower that lags by more gets a snapshot. The log always keeps fewer entries than this.
+            // Causes no snapshot: openraft reads this only in the wait of its `add_learner`.
             replication_lag_threshold: self.snapshot_every + self.log_keep + 1,
             max_payload_entries: MAX_ENTRIES_PER_MESSAGE,
             state_machine_channel_size: Some(STATE_MACHINE_QUEUE),

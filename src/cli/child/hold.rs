@@ -45,7 +45,7 @@ pub async fn run(
         ("BELLWETHER_FENCING_TOKEN", Some(held.fencing_token().to_string().into())),
         ("BELLWETHER_LEASE", Some(held.lease().to_string().into())),
     ];
-    let job = Job { command, env, input: None };
+    let job = Job::new(command, env);
     let end = child::run(job, &mut signals, held.lost(), held.ttl() / 5, || held.time_left()).await;
     finish(end, held.release()).await
 }

@@ -45,6 +45,14 @@ pub struct Job<'a> {
     pub env: Vec<(&'static str, Option<OsString>)>,
     /// Standard input. Otherwise the command has that of this process.
     pub input: Option<Vec<u8>>,
+    /// Ends the processes that the command leaves in the background, even if it has succeeded.
+    pub ends_leftovers: bool,
+}
+
+impl<'a> Job<'a> {
+    pub fn new(command: &'a [OsString], env: Vec<(&'static str, Option<OsString>)>) -> Self {
+        Self { command, env, input: None, ends_leftovers: false }
+    }
 }
 
 /// The end of a command.
@@ -128,6 +136,7 @@ struct Running {
     is_terminated: bool,
     /// The command was sent any signal that asks it to end.
     is_asked_to_end: bool,
+    ends_leftovers: bool,
 }
 
 impl Running {
@@ -179,6 +188,7 @@ impl Running {
             is_paused: false,
             is_terminated: false,
             is_asked_to_end: false,
+            ends_leftovers: job.ends_leftovers,
         };
         if needs_terminal {
             running.resume();
@@ -283,7 +293,7 @@ impl Running {
         let code = status.signal().map_or_else(own_code, signals::exit_code);
         // A script that traps Ctrl-C exits with the code that the signal would have given it.
         let is_interrupted = had_terminal && code == signals::exit_code(Signal::INT.as_raw());
-        if status.signal().is_none() && !self.is_asked_to_end && !is_interrupted {
+        if status.signal().is_none() && !self.is_asked_to_end && !is_interrupted && !self.ends_leftovers {
             return Ok(code);
         }
 
@@ -325,6 +335,7 @@ mod tests {
             command: &shell(script),
             env: vec![("WORD", Some("a b;c".into()))],
             input: Some(b"input\n".to_vec()),
+            ends_leftovers: false,
         };
         run(job, &mut Signals::listen().expect("signals"), stop, grace, || grace).await.expect("a shell")
     }

@@ -56,7 +56,7 @@ pub struct Bench {
     #[arg(long, value_name = "N", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 
-    /// How long to run before the measurement
+    /// The warm-up time before the measurement
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = endpoints::duration_or_zero)]
     warmup: Duration,
 
@@ -68,7 +68,7 @@ pub struct Bench {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..1_000_000_000))]
     keys: u64,
 
-    /// How often each key is used
+    /// The distribution of requests over the keys
     #[arg(long, value_enum, default_value_t)]
     distribution: Distribution,
 

@@ -26,7 +26,7 @@ pub struct Del {
     #[arg(long, conflicts_with = "if_match")]
     prefix: bool,
 
-    /// Delete without a question
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
 
@@ -49,7 +49,7 @@ impl Del {
         }
         let options = self.write.options();
         let written = endpoints::request(Call::Write, client.delete(&self.key, &options))?;
-        let written = written.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let written = written.ok_or_else(|| Failure::not_a_key(&self.key))?;
         output::written(&written, &self.key, self.write.json)
     }
 

@@ -8,7 +8,7 @@ use crate::cli::Failure;
 use crate::cli::ui::output;
 use bellwether_api::terms::{Life, Limit, Right, Terms};
 use bellwether_http::routes::HTTP;
-use bellwether_node::config::Settings;
+use bellwether_node::config::WrittenSettings;
 use bellwether_server::routes::CALLS;
 
 const MIB: u32 = 1 << 20;
@@ -58,24 +58,13 @@ const CONFIGURATION: &str = "\
 
 All three override the `BELLWETHER_DEFAULT_` variables of the container image and the systemd unit.
 
+Sizes and times accept units, such as `8GiB`, `500MB`, `90s` or `7d`.
+
 If settings are invalid, the node lists each with its fix and exits with code 2. Unknown `BELLWETHER_`
 variables are invalid, too.
 
 <!-- Written by `bellwether docs configuration`; a test compares it with the code. -->
 ";
-
-/// The sections of the page, most used first. A setting belongs to the first section that has a part of its
-/// flag, and otherwise to [`OTHER_SETTINGS`].
-const SECTIONS: [(&str, &[&str]); 7] = [
-    ("Cluster", &["config", "node-id", "peers", "join", "data-dir", "secret", "autopilot", "learner"]),
-    ("Network", &["port", "listen", "advertise", "cors"]),
-    ("TLS", &["tls", "cert", "key-file", "ca-file", "crl", "cipher"]),
-    ("Authentication", &["auth", "login"]),
-    ("Elections and replication", &["election", "heartbeat", "--ack", "hash-check"]),
-    ("Disk and history", &["segment", "entries", "log-max", "min-free", "quota", "history"]),
-    ("Limits", &["--max", "timeout", "threads", "cache", "watch"]),
-];
-const OTHER_SETTINGS: &str = "Logging and experiments";
 
 const SURFACES: &str = "\
 # Routes
@@ -137,21 +126,15 @@ fn surface_row(name: &str, about: &str, terms: &Terms) -> String {
 }
 
 fn configuration() -> String {
-    let command = Settings::augment_args(Command::new("serve"));
+    let command = WrittenSettings::augment_args(Command::new("serve"));
+    let settings: Vec<_> = command.get_arguments().filter(|arg| !arg.is_hide_set()).collect();
     let mut page = CONFIGURATION.to_owned();
-    for title in SECTIONS.iter().map(|(title, _)| *title).chain([OTHER_SETTINGS]) {
+    for section in settings.chunk_by(|a, b| a.get_help_heading() == b.get_help_heading()) {
+        let title = section[0].get_help_heading().unwrap_or_default();
         page.extend(["\n## ", title, "\n\n| setting | flag | default | meaning |\n|---|---|---|---|\n"]);
-        page.extend(
-            command.get_arguments().filter(|arg| !arg.is_hide_set() && section(arg) == title).map(row),
-        );
+        page.extend(section.iter().copied().map(row));
     }
     page
-}
-
-fn section(arg: &clap::Arg) -> &'static str {
-    let flag = format!("--{}", arg.get_long().unwrap_or_default());
-    let found = SECTIONS.iter().find(|(_, parts)| parts.iter().any(|part| flag.contains(part)));
-    found.map_or(OTHER_SETTINGS, |(title, _)| title)
 }
 
 fn row(arg: &clap::Arg) -> String {
@@ -261,7 +244,7 @@ mod tests {
 
     #[test]
     fn every_setting_has_a_variable_and_a_flag() {
-        let command = Settings::augment_args(Command::new("serve"));
+        let command = WrittenSettings::augment_args(Command::new("serve"));
         for arg in command.get_arguments() {
             let variable =
                 arg.get_long().map(|flag| format!("BELLWETHER_{}", flag.replace('-', "_").to_uppercase()));

@@ -40,7 +40,7 @@ pub struct Export {
     #[arg(long)]
     file: Option<PathBuf>,
 
-    /// The format [default: by the end of the file's name, otherwise json]
+    /// The format [default: from the file extension, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FileFormat>,
 

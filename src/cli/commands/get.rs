@@ -52,7 +52,7 @@ impl Get {
                 return print_all(&client, pages, format).await;
             }
             let entry =
-                client.get(&self.key, &options).await?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+                client.get(&self.key, &options).await?.ok_or_else(|| Failure::not_a_key(&self.key))?;
             output::bytes(&shown(&self.key, &entry, format))?;
             let mut expiring = Expiring::for_format(format);
             expiring.add(&self.key, entry.lease);

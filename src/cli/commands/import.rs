@@ -18,7 +18,7 @@ use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
-use crate::cli::formats::{Entry, FileFormat, PAGE_ROWS};
+use crate::cli::formats::{Entry, FileFormat, Objects, PAGE_ROWS};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
 use crate::cli::{Exit, Failure};
@@ -41,6 +41,9 @@ In JSON and YAML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file 
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4.
+
+The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded, and so is a file whose name ends \
+with .properties.
 
 A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
 cannot write as they are stay text, too: 0x1F, 0o17, 007, +1, .5, 1., .inf and .nan. A tag such as !!int 0x1F \
@@ -66,13 +69,18 @@ pub struct Import {
     #[arg(long, group = "place")]
     prefix: Option<String>,
 
-    /// The format of the file [default: by the end of its name, otherwise json]
+    /// The format of the file [default: from the file extension, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FileFormat>,
 
     /// Store the objects in a JSON or YAML file as values, instead of one key for each of their fields
     #[arg(long)]
     flat: bool,
+
+    /// Store an object as one value if a name in it has a /, such as prometheus.io/scrape in Helm values, so that an
+    /// export has the same shape
+    #[arg(long, conflicts_with_all = ["flat", "etcd"])]
+    keep_names: bool,
 
     /// Only show which keys would be added, changed and removed
     #[arg(long)]
@@ -100,8 +108,12 @@ impl Import {
             return Err(Failure::usage("the prefix and the names would become one word").hint(hint));
         }
         let client = self.endpoints.client()?;
-        let format = self.format.unwrap_or_else(|| FileFormat::of(&self.file));
-        let source = Source::open(&self.file, format, self.flat, self.prefix())?;
+        let objects = match (self.flat, self.keep_names) {
+            (true, _) => Objects::Whole,
+            (_, true) => Objects::KeepNames,
+            _ => Objects::Split,
+        };
+        let source = Source::open(&self.file, self.format, objects, self.prefix())?;
         let names = source.names()?;
         if self.delete && names.count() == 0 {
             let failure = Failure::usage("the file has no keys, so --delete would remove all");

@@ -35,13 +35,13 @@ pub struct Lease {
 enum Action {
     /// Grant a lease, and print its id
     Grant {
-        /// The lease ends after this time unless it is renewed
+        /// The TTL: the lease expires after this time unless it is renewed
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
         ttl: Duration,
     },
-    /// Renew a lease for the time that it was granted for
+    /// Renew a lease for its full TTL
     Renew { lease: LeaseId },
-    /// End a lease now, and delete its keys
+    /// Revoke a lease, and delete its keys
     Revoke { lease: LeaseId },
     /// List all leases
     #[command(alias = "ls")]
@@ -60,7 +60,7 @@ enum Action {
     /// The command gets the id in BELLWETHER_LEASE. The exit code is that of the command. If the lease is lost,
     /// the command gets SIGTERM, and after a fifth of --ttl SIGKILL, and the exit code is 1.
     Run {
-        /// After this time, the lease ends if this process dies
+        /// The TTL: if this process dies, the lease expires after this time
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
         ttl: Duration,
 
@@ -100,7 +100,7 @@ impl Lease {
                 let mut signals = Signals::listen()?;
                 let lease = signals.or_end(client.keep_lease(ttl)).await??;
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
-                let job = Job { command: &command, env, input: None };
+                let job = Job::new(&command, env);
                 let end =
                     child::run(job, &mut signals, lease.lost(), lease.ttl() / 5, || lease.time_left()).await;
                 hold::finish(end, lease.revoke()).await

@@ -29,7 +29,7 @@ pub struct Ls {
     #[arg(default_value = "", add = complete::keys())]
     prefix: String,
 
-    /// List every key, also those below further prefixes
+    /// List recursively, instead of grouping keys by their next `/`
     #[arg(long, short)]
     all: bool,
 

@@ -128,8 +128,7 @@ impl Member {
                 let id = answer.member_id.as_deref().unwrap_or_default();
                 let any = answer.members.iter().find(|member| member.started);
                 let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
-                let any = output::shell::word(any);
-                format!("Member {id} was added at {url}. Start it there with: bellwether serve --join {any}")
+                format!("Member {id} was added at {url}. {}", how_to_start(url, any))
             }
             MemberAction::Promote { member } => format!("{member} is a voter now. {}", answer.safety()),
             MemberAction::Remove { member } => format!("{member} was removed. {}", answer.safety()),
@@ -137,6 +136,22 @@ impl Member {
         };
         output::done(done)
     }
+}
+
+/// The command for the machine of a new member. Only its operator knows where the certificates are.
+fn how_to_start(url: &str, member: &str) -> String {
+    let word = output::shell::word;
+    let mut command = format!("bellwether serve --join {} --advertise-url {}", word(member), word(url));
+    let port = url.parse::<http::Uri>().ok().and_then(|url| url.port_u16());
+    command.extend(port.map(|port| format!(" --port {port}")));
+    if url.starts_with("https:") {
+        let file = |flag: &str, variable: &str| format!(r#" --{flag} "${{{variable}:?}}""#);
+        command += &(file("cert-file", "CERT") + &file("key-file", "KEY"));
+        let needs = "Set CERT and KEY to the files of a certificate for that host, and give it the other \
+                     members' CLUSTER_SECRET_FILE or PEER_TRUSTED_CA_FILE";
+        return format!("{needs}. Start it there with: {command}");
+    }
+    format!("Start it there with: {command}")
 }
 
 fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {

@@ -20,7 +20,7 @@ pub struct Node {
     name: Option<String>,
 
     /// The data directory of `up`
-    #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
+    #[arg(long, env = "BELLWETHER_UP_DIR", value_name = "DIR", default_value = DEFAULT_DIR)]
     data_dir: PathBuf,
 }
 

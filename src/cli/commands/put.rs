@@ -39,8 +39,8 @@ pub struct Put {
     #[arg(long, conflicts_with = "if_match")]
     if_absent: bool,
 
-    /// Delete the key after this time unless it is written again, such as 30s or 12h. `keep` leaves a key the
-    /// time that it has. Without this flag, the key loses its time
+    /// Delete the key after this TTL unless it is written again, such as 30s or 12h. `keep` keeps the current
+    /// TTL. Without this flag, the key's TTL is removed
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     ttl: Option<Ttl>,
 

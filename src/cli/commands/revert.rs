@@ -36,7 +36,7 @@ pub struct Revert {
     #[arg(add = complete::keys())]
     key: String,
 
-    /// The revision whose value comes back [default: the one before the last change]
+    /// The revision to restore [default: the one before the last change]
     #[arg(value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "at")]
     revision: Option<u64>,
 
@@ -55,7 +55,7 @@ pub struct Revert {
     #[arg(long, requires = "prefix")]
     dry_run: bool,
 
-    /// Revert without a question
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
 
@@ -138,7 +138,7 @@ impl Revert {
             ),
         };
         match (old, present) {
-            (None, None) => Err(Failure::key_not_found(key)),
+            (None, None) => Err(Failure::not_a_key(key)),
             (None, Some(_)) => {
                 client.delete(key, &options).await?;
                 Ok(format!("{shown} was deleted, because it did not exist {when}"))
@@ -161,7 +161,7 @@ impl Revert {
     async fn before_deletion(&self, client: &Client) -> Result<u64, Failure> {
         let history = client.history(&self.key, 1, None).await?;
         let last = history.and_then(|history| history.versions.into_iter().next());
-        let last = last.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let last = last.ok_or_else(|| Failure::not_a_key(&self.key))?;
         // The node that answers may not have the deletion yet.
         Ok(if last.value.is_some() { last.revision } else { last.revision - 1 })
     }

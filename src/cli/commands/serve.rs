@@ -7,6 +7,7 @@ use crate::cli::local::start::Start;
 use bellwether_etcd::flags::written;
 
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Sizes and times accept units, such as 8GiB or 7d. -h prints a shorter list.")]
 pub struct Serve {
     #[command(flatten)]
     start: Start,

@@ -31,7 +31,7 @@ pub struct Status {
     #[arg(long)]
     ready: bool,
 
-    /// Show the nodes again each second, with their requests and the time of their disks, until Ctrl-C
+    /// Refresh every second, with request rates and fsync latency, until Ctrl-C
     #[arg(long, conflicts_with_all = ["json", "ready"])]
     watch: bool,
 

@@ -52,11 +52,11 @@ pub struct Template {
     #[arg(long, value_name = "FILE")]
     output_file: Option<PathBuf>,
 
-    /// Go on, and make a new version whenever one of the keys changes
+    /// Keep running, and render again after each change
     #[arg(long)]
     watch: bool,
 
-    /// The command to run after each new version, with its arguments
+    /// The command to run after the output has changed, with its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
 
@@ -136,7 +136,7 @@ impl Template {
         if self.command.is_empty() {
             return Ok(());
         }
-        child::run_to_success(Job { command: &self.command, env: Vec::new(), input: None }, signals).await
+        child::run_to_success(Job::new(&self.command, Vec::new()), signals).await
     }
 }
 

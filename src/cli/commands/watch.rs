@@ -42,7 +42,7 @@ pub struct Watch {
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
 
-    /// Begin with the present keys, unless --from continues an earlier watch
+    /// First print the existing keys, unless --from continues an earlier watch
     #[arg(long)]
     initial: bool,
 
@@ -142,11 +142,8 @@ impl Watch {
         if self.command.is_empty() {
             return print(change, self.format.format());
         }
-        let job = Job {
-            command: &self.command,
-            env: variables(change),
-            input: Some(format!("{}\n", change.to_json()).into_bytes()),
-        };
+        let input = Some(format!("{}\n", change.to_json()).into_bytes());
+        let job = Job { input, ..Job::new(&self.command, variables(change)) };
         child::run_to_success(job, signals).await
     }
 }

@@ -15,6 +15,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::context::{Context, Logins, nodes_of_up};
+use crate::cli::ui::help::CONNECTION;
 use crate::cli::ui::{complete, input};
 use crate::cli::{Exit, Failure};
 use bellwether_base::types::Ack;
@@ -37,7 +38,7 @@ fn default_endpoints() -> String {
 pub struct Endpoints {
     /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
     /// context, or the nodes of `bellwether up`]
-    #[arg(long, env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true)]
+    #[arg(long, env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true, help_heading = CONNECTION)]
     pub endpoint: Option<String>,
 
     #[command(flatten)]
@@ -48,31 +49,31 @@ pub struct Endpoints {
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Identity {
     /// The name of a cluster in bellwether.toml
-    #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, add = complete::contexts())]
+    #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, help_heading = CONNECTION, add = complete::contexts())]
     pub context: Option<String>,
 
     /// Log in as this user. Asks for the password unless --password-file is set
-    #[arg(long = "user", env = "BELLWETHER_USER", value_name = "NAME", global = true)]
+    #[arg(long = "user", env = "BELLWETHER_USER", value_name = "NAME", global = true, help_heading = CONNECTION)]
     pub login: Option<String>,
 
     /// Read the password from this file; `-` is standard input
-    #[arg(long, env = "BELLWETHER_PASSWORD_FILE", value_name = "FILE", global = true)]
+    #[arg(long, env = "BELLWETHER_PASSWORD_FILE", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub password_file: Option<PathBuf>,
 
     /// The CA certificates to trust, in PEM [default: those of the system]
-    #[arg(long, env = "BELLWETHER_CACERT", value_name = "FILE", global = true)]
+    #[arg(long, env = "BELLWETHER_CACERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub cacert: Option<PathBuf>,
 
     /// Your client certificate, in PEM
-    #[arg(long, env = "BELLWETHER_CERT", value_name = "FILE", global = true)]
+    #[arg(long, env = "BELLWETHER_CERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub cert: Option<PathBuf>,
 
     /// The private key of your client certificate, in PEM
-    #[arg(long = "key", env = "BELLWETHER_KEY", value_name = "FILE", global = true)]
+    #[arg(long = "key", env = "BELLWETHER_KEY", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub cert_key: Option<PathBuf>,
 
     /// Do not verify the nodes' certificates. Only for tests
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = CONNECTION)]
     pub insecure_skip_tls_verify: bool,
 }
 

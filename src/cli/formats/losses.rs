@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bellwether_client::{Key, Value};
 
-use super::{FileFormat, Writer, json, read};
+use super::{FileFormat, Objects, Writer, json, read, read_with};
 use crate::cli::ui::output;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
@@ -18,6 +18,8 @@ enum Loss {
     Name,
     /// An object becomes one key for each of its fields.
     Split,
+    /// A name with a `/` in an object becomes two.
+    SplitName,
     /// Text that is not JSON, as clients of etcd write it, becomes JSON.
     Quoted,
     Type,
@@ -61,7 +63,11 @@ impl Losses {
         let is_nested = matches!(self.format, FileFormat::Json | FileFormat::Yaml);
         let entry = match &entries[..] {
             [entry] if !is_nested || *name == entry.key.as_str() => entry,
-            _ => return vec![Loss::Split],
+            _ => {
+                let kept = read_with(self.format, &text, Objects::KeepNames).unwrap_or_default();
+                let is_kept = !self.is_flat && matches!(&kept[..], [entry] if *name == entry.key.as_str());
+                return vec![if is_kept { Loss::SplitName } else { Loss::Split }];
+            }
         };
         let of_value = match value {
             _ if entry.value.as_bytes().len() > MAX_VALUE_BYTES => Some(Loss::Refused),
@@ -86,6 +92,11 @@ impl Losses {
                     "{count} values are objects, and an import makes a key of each of their fields. \
                      To keep them, export and import with --flat"
                 ),
+                Loss::SplitName => {
+                    format!(
+                        "an import of this file needs --keep-names, or it splits the names with a / in {keys}"
+                    )
+                }
                 Loss::Quoted => {
                     format!("an import will turn plain text into JSON strings in {keys}. {EXACT} it")
                 }

@@ -10,13 +10,15 @@
 //!
 //! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
 //! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
-//! what a format does not keep.
+//! what a format does not keep. An import also reads [`dumps`] and [`properties`].
 
 mod docker;
+pub mod dumps;
 mod env;
 pub mod json;
 mod losses;
 mod nested;
+pub mod properties;
 mod yaml;
 
 use std::borrow::Cow;
@@ -180,10 +182,25 @@ pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
 
 /// Reads all keys of a file. An error names the line.
 pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
+    read_with(format, text, if is_flat { Objects::Whole } else { Objects::Split })
+}
+
+/// What becomes of the objects in a JSON or YAML file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Objects {
+    /// Each field is a key.
+    Split,
+    /// The same, but an object with a name such as `prometheus.io/scrape` is one value. As a part of a key, that name
+    /// could not be told from two.
+    KeepNames,
+    Whole,
+}
+
+pub fn read_with(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
     match format {
-        FileFormat::Json => nested::read(text, &Lines::of(text), is_flat),
+        FileFormat::Json => nested::read(text, &Lines::of(text), objects),
         FileFormat::Yaml => {
-            yaml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, is_flat))
+            yaml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects))
         }
         FileFormat::Env => env::read(&with_line_feeds(text)),
         FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
@@ -216,6 +233,9 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     let text = decode(bytes)?.trim();
     if text.is_empty() {
         return Ok(None);
+    }
+    if let Some(row) = dumps::read_line(text, line) {
+        return row.map(Some);
     }
     let read = KeyValue::from_json(text).map_err(|error| match serde_json::from_str::<&RawValue>(text) {
         _ if text.starts_with('[') => {

@@ -10,7 +10,7 @@ use bellwether_client::Value;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{Entry, Failure, yaml};
+use super::{Entry, Failure, Objects, yaml};
 use crate::cli::ui::output;
 use bellwether_api::limits::MAX_KEY_BYTES;
 
@@ -163,8 +163,8 @@ pub fn twice(name: &str, first_line: usize) -> String {
     )
 }
 
-/// Reads the keys of an object. An empty object is a value. With `is_flat`, all objects are.
-pub fn read(json: &str, lines: &Lines, is_flat: bool) -> Result<Vec<Entry>, String> {
+/// Reads the keys of an object. An empty object is a value. `inner` says which other objects are.
+pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, String> {
     let (mut entries, mut objects) = (Vec::new(), vec![(String::new(), super::json::check(json)?)]);
     let mut add = |key: String, value: &str, line: usize| {
         entries.push(Entry { key, value: Value::Json(value.to_owned()), line: Some(line) });
@@ -175,8 +175,13 @@ pub fn read(json: &str, lines: &Lines, is_flat: bool) -> Result<Vec<Entry>, Stri
         let Fields(fields) = fields.map_err(|_| {
             format!("line {line}: expected names with their values, not a list or a single value")
         })?;
-        if let (true, Some(key)) = (fields.is_empty(), prefix.strip_suffix('/')) {
-            add(key.to_owned(), "{}", line);
+        let has_slash = |(name, _): &(&RawValue, &RawValue)| {
+            serde_json::from_str::<String>(name.get()).is_ok_and(|name| name.contains('/'))
+        };
+        let stays_whole = fields.is_empty() || (inner == Objects::KeepNames && fields.iter().any(has_slash));
+        if let (true, Some(key)) = (stays_whole, prefix.strip_suffix('/')) {
+            add(key.to_owned(), if fields.is_empty() { "{}" } else { object.get() }, line);
+            continue;
         }
 
         let mut names = BTreeMap::new();
@@ -189,7 +194,8 @@ pub fn read(json: &str, lines: &Lines, is_flat: bool) -> Result<Vec<Entry>, Stri
                 return Err(format!("line {line}: {}", twice(&key, first)));
             }
             // No server accepts a longer key. Without this limit, a deep object would take forever.
-            let is_parent = value.get().starts_with('{') && !is_flat && key.len() <= MAX_KEY_BYTES;
+            let is_parent =
+                value.get().starts_with('{') && inner != Objects::Whole && key.len() <= MAX_KEY_BYTES;
             if is_parent { objects.push((key + "/", value)) } else { add(key, value.get(), line) }
         }
     }
@@ -202,7 +208,7 @@ mod tests {
     use super::*;
 
     fn read(json: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
-        super::read(json, &Lines::of(json), is_flat)
+        super::read(json, &Lines::of(json), if is_flat { Objects::Whole } else { Objects::Split })
     }
 
     fn keys(json: &str, is_flat: bool) -> Vec<(String, String)> {

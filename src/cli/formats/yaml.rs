@@ -106,7 +106,7 @@ pub fn to_json(text: &str) -> Result<(String, Lines), String> {
             (Event::Alias(_), _) => {
                 Err("aliases such as *name are not supported; repeat the value".to_owned())
             }
-            (Event::DocumentStart(_), _) if !json.is_empty() => Err("there is a second document".to_owned()),
+            (Event::DocumentStart(_), _) if !json.is_empty() => Err("there is a second document; split the file at its `---` lines, and import each part with its own --prefix".to_owned()),
             _ => continue,
         };
         let part = part.map_err(|why| at_line(&why))?;

@@ -32,7 +32,6 @@ pub struct Restore {
     #[arg(long)]
     reset_root_password: bool,
 
-    /// As `bellwether serve` will have them: the name, the directory, the port
     #[command(flatten)]
     pub settings: WrittenSettings,
 }

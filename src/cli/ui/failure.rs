@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use bellwether_client::Error;
 
-use crate::cli::ui::output;
+use crate::cli::ui::output::{self, shell};
 
 /// The exit codes, by which scripts can tell the cases apart. 0 means success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,21 @@ impl Failure {
 
     pub fn key_not_found(key: &str) -> Self {
         let failure = Self::new(Exit::NotFound, format_args!("key not found: {key:?}"));
+        match key.ends_with('/') {
+            true => failure.hint(format!("`bellwether ls -- {}` lists the keys below it", shell::word(key))),
+            false => failure,
+        }
+    }
+
+    /// As [`Failure::key_not_found`], for a command that has the flag `--prefix`.
+    pub(in crate::cli) fn not_a_key(key: &str) -> Self {
+        let failure = Self::key_not_found(key);
         if key.ends_with('/') { failure.hint("for all keys below it, add --prefix") } else { failure }
+    }
+
+    /// Whether another program has reported this failure.
+    pub(in crate::cli) fn is_passed(&self) -> bool {
+        self.passed.is_some()
     }
 
     pub fn hint(mut self, hint: impl Display) -> Self {
@@ -89,6 +103,12 @@ impl Failure {
             output::note(format_args!("hint: {hint}"));
         }
         ExitCode::from(self.exit as u8)
+    }
+
+    /// As [`Failure::report`], for a caller that cannot return.
+    pub(in crate::cli) fn end_process(&self) -> ! {
+        self.report();
+        std::process::exit(self.passed.unwrap_or(self.exit as u8).into())
     }
 }
 
@@ -142,9 +162,13 @@ impl From<Error> for Failure {
                 Some("the write may or may not have been applied; read the key before you repeat the write"),
             ),
             Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
-            Error::Unauthenticated { .. } => {
-                (Exit::Authentication, Some("log in with --user NAME, as a user who has the permission"))
-            }
+            Error::Unauthenticated { message } if message.contains("permission denied") => (
+                Exit::Authentication,
+                Some(
+                    "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission`",
+                ),
+            ),
+            Error::Unauthenticated { .. } => (Exit::Authentication, Some("log in with --user NAME")),
         };
         let hint = error.hint().or(hint).map(str::to_owned);
         Self { exit, message: error.to_string(), hint, passed: None }

@@ -2,6 +2,7 @@
 
 pub mod complete;
 pub mod failure;
+pub mod help;
 pub mod input;
 pub mod log_format;
 pub mod output;

@@ -23,7 +23,7 @@ pub const EXCERPT_CHARS: usize = 60;
 /// The form of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people
+    /// A table or text, for reading
     Table,
     /// One JSON value
     Json,
@@ -36,7 +36,7 @@ pub enum Format {
 /// The flags of commands with a result in several forms.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct FormatArgs {
-    /// The form of the output
+    /// The output format
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
     output: Format,
 

@@ -68,7 +68,7 @@ pub const KNOWN: &[Known] = &[
     Known {
         what: "Over JSON, a learner also answers the calls for users, roles and alarms, and lists and revokes \
                leases.",
-        why: "The command line and the web page make these calls on every node. A learner refuses all other \
+        why: "The command line and the web console make these calls on every node. A learner refuses all other \
               calls that it refuses in etcd.",
         rewrites: &[],
     },

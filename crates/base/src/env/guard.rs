@@ -9,6 +9,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -33,9 +34,11 @@ send() { for group in $groups; do kill -s "$1" -- "-$group"; done; }
 send TERM
 send CONT
 sleep "$1"
-send KILL"#;
+send KILL
+[ -z "$3" ] || rm -rf -- "$3""#;
 
 /// If this is dropped without [`Guard::dismiss`], the command ends, too.
+#[derive(Debug)]
 pub struct Guard {
     shell: Child,
     /// A text that no other guard has.
@@ -44,10 +47,15 @@ pub struct Guard {
 
 impl Guard {
     pub fn start(grace: Duration) -> io::Result<Self> {
+        Self::with_directory(grace, Path::new(""))
+    }
+
+    /// This guard also deletes a temporary directory, after it has ended the processes.
+    pub fn with_directory(grace: Duration, directory: &Path) -> io::Result<Self> {
         let seconds = format!("{:.1}", grace.min(MAX_GRACE).as_secs_f64());
         let mark = format!("{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", SCRIPT, "guard", &seconds, &mark]).env_clear();
+        shell.args(["-c", SCRIPT, "guard", &seconds, &mark]).arg(directory).env_clear();
         shell.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         // A signal to the whole group of this process must not end the guard.
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -41,6 +41,7 @@ fn peer_histogram() -> Histogram {
 }
 
 /// The metrics of all other members.
+#[derive(Clone)]
 pub struct Peers {
     pub sent: Family<ToLabels, Counter>,
     pub received: Family<FromLabels, Counter>,

@@ -61,6 +61,7 @@ static SETS: &[(&str, &str, &str, Convert)] = &[
     ("max-txn-ops", "128", "max-txn-ops", same),
     ("max-learners", "1", "max-learners", same),
     ("watch-progress-notify-interval", "10m", "watch-progress-notify-interval-ms", milliseconds),
+    ("warning-unary-request-duration", "300ms", "slow-request-ms", milliseconds),
     ("corrupt-check-time", "0s", "hash-check-interval-ms", milliseconds),
     ("cert-file", "", "cert-file", same),
     ("key-file", "", "key-file", same),
@@ -102,7 +103,11 @@ static WORKS: &[(&str, &str, &str)] = &[
         "new",
         "`existing` sets `JOIN` instead of `PEERS`. A node with data ignores both",
     ),
-    ("quota-backend-bytes", "0", "sets `QUOTA_BACKEND_BYTES`. 0 means 2 GiB, and a negative number no quota"),
+    (
+        "quota-backend-bytes",
+        "0",
+        "sets `QUOTA_BACKEND_BYTES`. 0, the default, means 2 GiB, and a negative number no quota",
+    ),
     (
         "auto-compaction-mode",
         "periodic",
@@ -233,11 +238,7 @@ static IGNORED: &[Group] = &[
     ),
     (
         "`/metrics` always has the times of all requests",
-        &[
-            ("metrics", "basic"),
-            ("warning-unary-request-duration", "300ms"),
-            ("warning-apply-duration", "100ms"),
-        ],
+        &[("metrics", "basic"), ("warning-apply-duration", "100ms")],
     ),
     (
         "there are no profiles and traces",

@@ -128,13 +128,13 @@ routes! { |request, body, scrape|
         Box::pin(one::delete(request)).await;
 
     Home: GET "/" [],
-        open("the web page that shows the cluster"),
+        open("the web console"),
         ANY_QUERY,
         text(&[TEXT, "text/html"]),
         page::home(request);
 
     Page: GET "/ui/{file}" [],
-        open("a file of the web page"),
+        open("a file of the web console"),
         ANY_QUERY,
         text(&["text/html", "text/css", "text/javascript"]),
         page::file(request);

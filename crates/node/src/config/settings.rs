@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 
 use super::listen::ListenSettings;
-use super::{LogFormat, TlsSettings};
+use super::{LogFormat, TlsSettings, units};
 use bellwether_base::types::{Ack, DEFAULT_LEADER_PRIORITY, ElectionPolicy};
 
 /// Bytes in a mebibyte, the unit of the defaults below.
@@ -120,13 +120,13 @@ pub struct Settings {
     pub ack: Ack,
 
     /// The time between two heartbeats of the leader. Use the same value on every node
-    #[arg(long, env = "BELLWETHER_HEARTBEAT_MS", value_name = "MS", default_value_t = 50)]
+    #[arg(long, env = "BELLWETHER_HEARTBEAT_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 50)]
     pub heartbeat_ms: u64,
 
     /// After this time without a heartbeat, the leader counts as lost. Each node then waits another 30 to
     /// 100 percent of it, at random, before it starts an election. Unless you set it, the measured round trip
     /// between the members is added. Use the same value on every node
-    #[arg(long, env = "BELLWETHER_ELECTION_TIMEOUT_MS", value_name = "MS", default_value_t = ELECTION_TIMEOUT_MS)]
+    #[arg(long, env = "BELLWETHER_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = ELECTION_TIMEOUT_MS)]
     pub election_timeout_ms: u64,
 
     /// Start an election as soon as the leader's port is closed, because its process has ended. With false,
@@ -135,11 +135,11 @@ pub struct Settings {
     pub early_election: bool,
 
     /// The timeout of a request, unless the request sets its own
-    #[arg(long, env = "BELLWETHER_REQUEST_TIMEOUT_MS", value_name = "MS", default_value_t = 5000)]
+    #[arg(long, env = "BELLWETHER_REQUEST_TIMEOUT_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 5000)]
     pub request_timeout_ms: u64,
 
     /// Log a warning for requests that take at least this long, with their client and key; 0 turns this off
-    #[arg(long, env = "BELLWETHER_SLOW_REQUEST_MS", value_name = "MS", default_value_t = 300)]
+    #[arg(long, env = "BELLWETHER_SLOW_REQUEST_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 300)]
     pub slow_request_ms: u64,
 
     /// Append a JSON line to this file for each change, login and denied request that this node receives.
@@ -153,7 +153,7 @@ pub struct Settings {
     pub serving_threads: Option<usize>,
 
     /// The size of a log file. When it is reached, the log continues in a new file
-    #[arg(long, env = "BELLWETHER_LOG_SEGMENT_BYTES", value_name = "BYTES", default_value_t = LOG_SEGMENT_BYTES)]
+    #[arg(long, env = "BELLWETHER_LOG_SEGMENT_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = LOG_SEGMENT_BYTES)]
     pub log_segment_bytes: u64,
 
     /// The number of log entries to keep for slow followers. A follower that is further behind receives a
@@ -163,7 +163,7 @@ pub struct Settings {
 
     /// The maximum size of the log on disk. Above it, old entries are deleted, even if fewer than
     /// LOG_KEEP_ENTRIES remain
-    #[arg(long, env = "BELLWETHER_LOG_MAX_BYTES", value_name = "BYTES", default_value_t = LOG_MAX_BYTES)]
+    #[arg(long, env = "BELLWETHER_LOG_MAX_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = LOG_MAX_BYTES)]
     pub log_max_bytes: u64,
 
     /// The number of log entries after which the state is written to disk, so that older entries can be
@@ -173,7 +173,7 @@ pub struct Settings {
 
     /// The maximum memory for the cache of recently read values [default: 67108864, or less in a container
     /// with little memory]
-    #[arg(long, env = "BELLWETHER_READ_CACHE_BYTES", value_name = "BYTES")]
+    #[arg(long, env = "BELLWETHER_READ_CACHE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>)]
     pub read_cache_bytes: Option<u64>,
 
     /// The maximum number of requests in progress. Further requests get status 429
@@ -181,7 +181,7 @@ pub struct Settings {
     pub max_inflight_requests: usize,
 
     /// The maximum size of a write over etcd's API, measured as in etcd: the encoded request
-    #[arg(long, env = "BELLWETHER_MAX_REQUEST_BYTES", value_name = "BYTES", default_value_t = MAX_REQUEST_BYTES)]
+    #[arg(long, env = "BELLWETHER_MAX_REQUEST_BYTES", value_name = "BYTES", value_parser = units::bytes::<usize>, default_value_t = MAX_REQUEST_BYTES)]
     pub max_request_bytes: usize,
 
     /// The maximum number of operations, and of comparisons, in a transaction over etcd's API
@@ -189,7 +189,7 @@ pub struct Settings {
     pub max_txn_ops: usize,
 
     /// How often an idle watch that asks for progress notifications receives the newest revision
-    #[arg(long, env = "BELLWETHER_WATCH_PROGRESS_NOTIFY_INTERVAL_MS", value_name = "MS", default_value_t = WATCH_PROGRESS_INTERVAL_MS)]
+    #[arg(long, env = "BELLWETHER_WATCH_PROGRESS_NOTIFY_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = WATCH_PROGRESS_INTERVAL_MS)]
     pub watch_progress_notify_interval_ms: u64,
 
     /// Origins whose web pages may write to this node, comma separated, such as http://localhost:3000; *
@@ -203,28 +203,28 @@ pub struct Settings {
     pub max_connections: usize,
 
     /// The minimum of free disk space. Below it, writes that grow the data are refused
-    #[arg(long, env = "BELLWETHER_MIN_FREE_BYTES", value_name = "BYTES", default_value_t = MIN_FREE_BYTES)]
+    #[arg(long, env = "BELLWETHER_MIN_FREE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = MIN_FREE_BYTES)]
     pub min_free_bytes: u64,
 
     /// The maximum size of keys and history. Above it, writes that grow the data are refused; 0 means no
     /// limit other than the disk
-    #[arg(long, env = "BELLWETHER_QUOTA_BACKEND_BYTES", value_name = "BYTES", default_value_t = 0)]
+    #[arg(long, env = "BELLWETHER_QUOTA_BACKEND_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = 0)]
     pub quota_backend_bytes: u64,
 
     /// How often the nodes compare their data. A node whose data differs raises an alarm and stops serving.
     /// 0 turns the check off; the setting of the leader decides how often
-    #[arg(long, env = "BELLWETHER_HASH_CHECK_INTERVAL_MS", value_name = "MS", default_value_t = HASH_CHECK_INTERVAL_MS)]
+    #[arg(long, env = "BELLWETHER_HASH_CHECK_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = HASH_CHECK_INTERVAL_MS)]
     pub hash_check_interval_ms: u64,
 
     /// The pause between two scrubs, each of which reads the whole table from the disk at up to 4 MiB per second to
     /// find damage. 0 turns scrubbing off; data that is read is verified in any case
-    #[arg(long, env = "BELLWETHER_SCRUB_INTERVAL_MS", value_name = "MS", default_value_t = SCRUB_INTERVAL_MS)]
+    #[arg(long, env = "BELLWETHER_SCRUB_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = SCRUB_INTERVAL_MS)]
     pub scrub_interval_ms: u64,
 
     /// How long old versions of keys can be read and watched. Then they are compacted. 0 means no limit of
     /// age. Only the setting of the leader counts [default: 31 days, and less if the changes take more than
     /// 256 MiB or a quarter of the free space, but at least an hour]
-    #[arg(long, env = "BELLWETHER_HISTORY_AGE_MS", value_name = "MS")]
+    #[arg(long, env = "BELLWETHER_HISTORY_AGE_MS", value_name = "MS", value_parser = units::milliseconds)]
     pub history_age_ms: Option<u64>,
 
     /// The maximum number of revisions to keep, whatever their age; up to an eighth more can remain for a
@@ -235,7 +235,7 @@ pub struct Settings {
 
     /// An additional delay of the replication to each follower, for experiments. With --lab, it can be
     /// changed while the node runs
-    #[arg(long, env = "BELLWETHER_REPLICATION_DELAY_MS", value_name = "MS", default_value_t = 0)]
+    #[arg(long, env = "BELLWETHER_REPLICATION_DELAY_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 0)]
     pub replication_delay_ms: u64,
 
     /// Turn on the laboratory: everyone who can reach this node can cause faults in it, through the requests
@@ -251,7 +251,7 @@ pub struct Settings {
 
     /// The number of seconds for which a simple token is valid after its last use. JSON Web Tokens have
     /// their own ttl
-    #[arg(long, env = "BELLWETHER_AUTH_TOKEN_TTL", value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, env = "BELLWETHER_AUTH_TOKEN_TTL", value_name = "SECONDS", value_parser = units::seconds, default_value_t = 300)]
     pub auth_token_ttl: u64,
 
     /// Require authentication for /metrics, too, while authentication is on

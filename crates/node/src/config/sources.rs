@@ -21,6 +21,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
+use super::sections::section;
 use super::validate::Problem;
 use super::{Config, Problems, Settings};
 
@@ -62,8 +63,9 @@ const DEPRECATED: [&str; 23] = [
 /// Settings of earlier versions that have another name now.
 const RENAMED: [(&str, &str); 1] = [("worker-threads", "serving-threads")];
 /// Variables that other commands read, or set for the commands that they run.
-const CLIENT_VARIABLES: [&str; 13] = [
+const CLIENT_VARIABLES: [&str; 14] = [
     "BELLWETHER_ENDPOINT",
+    "BELLWETHER_UP_DIR",
     "BELLWETHER_CONTEXT",
     "BELLWETHER_USER",
     "BELLWETHER_PASSWORD_FILE",
@@ -170,7 +172,10 @@ impl WrittenSettings {
             let flag = RENAMED.iter().find(|(old, _)| *old == flag).map_or(flag.as_str(), |(_, new)| *new);
             if DEPRECATED.contains(&name.as_str()) {
                 let new = format!("{PREFIX}{}", name_of(flag));
-                if argument_for(flag, &text).is_err() {
+                // The first version had no units, so a value with one is meant for another program.
+                let has_unit = (name.ends_with("_MS") || name.ends_with("_BYTES"))
+                    && text.as_encoded_bytes().last().is_some_and(u8::is_ascii_alphabetic);
+                if has_unit || argument_for(flag, &text).is_err() {
                     self.outdated.push(format!("{name} is ignored: {text:?} is not valid for {new}"));
                     continue;
                 }
@@ -340,9 +345,12 @@ fn reason(error: &clap::Error) -> String {
 impl Args for WrittenSettings {
     fn augment_args(into: Command) -> Command {
         let settings = Settings::augment_args(Command::new("settings"));
-        into.args(settings.get_arguments().cloned().map(|argument| {
-            let parser = AnyText(argument.get_value_parser().clone());
-            argument.value_parser(parser)
+        let mut arguments: Vec<Arg> = settings.get_arguments().cloned().collect();
+        // The help shows the headings in the order of their first arguments.
+        arguments.sort_by_key(section);
+        into.args(arguments.into_iter().map(|argument| {
+            let (parser, (_, heading)) = (AnyText(argument.get_value_parser().clone()), section(&argument));
+            argument.value_parser(parser).help_heading(heading)
         }))
     }
 

@@ -11,7 +11,8 @@ use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
 use crate::cli::Failure;
-use crate::cli::formats::{self, Entry, FileFormat};
+use crate::cli::formats::{self, Entry, FileFormat, Objects};
+use crate::cli::ui::output;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_http::without_mark;
 
@@ -29,7 +30,13 @@ enum Content {
 
 impl Source {
     /// `prefix` comes before the names in the file.
-    pub fn open(path: &Path, format: FileFormat, is_flat: bool, prefix: &str) -> Result<Self, Failure> {
+    pub fn open(
+        path: &Path,
+        chosen: Option<FileFormat>,
+        objects: Objects,
+        prefix: &str,
+    ) -> Result<Self, Failure> {
+        let format = chosen.unwrap_or_else(|| FileFormat::of(path));
         let is_stdin = path == Path::new("-");
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error: io::Error| Failure::error(format!("cannot read {name}: {error}"));
@@ -39,12 +46,9 @@ impl Source {
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
-            let text = formats::decode_file(&bytes);
-            let entries = text.and_then(|text| formats::read(format, text, is_flat));
-            Content::Entries(entries.map_err(|why| {
-                let hint = format!("the file was read as {}; --format chooses another format", format.name());
-                Failure::usage(format!("{name}: {why}")).hint(hint)
-            })?)
+            let is_properties =
+                chosen.is_none() && path.extension().is_some_and(|it| it.eq_ignore_ascii_case("properties"));
+            Content::Entries(read(&name, &bytes, format, objects, is_properties)?)
         };
         Ok(Self { name, prefix: prefix.to_owned(), content })
     }
@@ -97,6 +101,43 @@ impl Source {
         }
         Ok(entry)
     }
+}
+
+fn read(
+    name: &str,
+    bytes: &[u8],
+    format: FileFormat,
+    objects: Objects,
+    is_properties: bool,
+) -> Result<Vec<Entry>, Failure> {
+    let refused = |why: String| Failure::usage(format!("{name}: {why}"));
+    let misread = |why| {
+        refused(why).hint(format!("the file was read as {}; --format chooses another format", format.name()))
+    };
+    let text = formats::decode_file(bytes).map_err(refused)?;
+
+    // An export to such a name writes JSON.
+    if is_properties && !text.trim_start().starts_with('{') {
+        return formats::properties::read(text).map_err(refused);
+    }
+    if let Some(entries) = (format == FileFormat::Json).then(|| formats::dumps::read(text)).flatten() {
+        return entries.map_err(refused);
+    }
+
+    let entries = formats::read_with(format, text, objects).map_err(misread)?;
+    if objects == Objects::Split && matches!(format, FileFormat::Json | FileFormat::Yaml) {
+        let kept = formats::read_with(format, text, Objects::KeepNames).map_err(misread)?;
+        if let Some(object) =
+            kept.iter().find(|it| entries.binary_search_by(|split| split.key.cmp(&it.key)).is_err())
+        {
+            output::note(format_args!(
+                "note: a name with a / is split, such as in {:?}, so an export has another shape. With --keep-names, such \
+                 objects stay whole",
+                output::excerpt(&object.key)
+            ));
+        }
+    }
+    Ok(entries)
 }
 
 fn at_line(entry: &Entry, why: &str) -> String {
@@ -170,8 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join(name);
         fs::write(&path, bytes).expect("written");
-        let source =
-            Source::open(&path, FileFormat::of(&path), false, "p/").map_err(|why| why.to_string())?;
+        let source = Source::open(&path, None, Objects::Split, "p/").map_err(|why| why.to_string())?;
         source.names().map_err(|why| why.to_string())?;
         let entries = source.entries().map_err(|why| why.to_string())?;
         entries.map(|entry| Ok(entry.map_err(|why| why.to_string())?.key)).collect()

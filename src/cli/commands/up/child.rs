@@ -164,7 +164,7 @@ mod tests {
             env: Vec::new(),
         };
         let (ended, mut ends) = mpsc::unbounded_channel();
-        let orders = start(3, &spec, ended, &Terminal::new(false).0).expect("a shell");
+        let orders = start(3, &spec, ended, &Terminal::new(false, None).0).expect("a shell");
         given.iter().for_each(|order| orders.send(*order).expect("it runs"));
         let end = ends.recv().await.expect("it ends");
         assert_eq!(end.index, 3);

@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Color, Style};
@@ -44,10 +46,11 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Returns the terminal, and the future that writes to it until [`Terminal::close`].
-    pub fn new(shows_time: bool) -> (Self, impl Future<Output = ()>) {
+    /// Returns the terminal, and the future that writes to it until [`Terminal::close`]. A `file` takes the place of
+    /// standard output.
+    pub fn new(shows_time: bool, file: Option<File>) -> (Self, impl Future<Output = ()>) {
         let (lines, said) = mpsc::unbounded_channel();
-        (Self { lines, shows_time }, print(said))
+        (Self { lines, shows_time }, print(said, file))
     }
 
     fn print(&self, at: String, text: String) {
@@ -90,13 +93,21 @@ impl Terminal {
 }
 
 /// Writes the lines. If that fails, the cluster goes on without its output, because clients may depend on it.
-async fn print(lines: mpsc::UnboundedReceiver<Option<Said>>) {
-    if let Err(failure) = print_in_order(lines).await {
+async fn print(lines: mpsc::UnboundedReceiver<Option<Said>>, file: Option<File>) {
+    let write = |text: &str| match file.as_ref() {
+        Some(mut file) => writeln!(file, "{}", anstream::adapter::strip_str(text))
+            .map_err(|error| Failure::error(format!("cannot write the nodes' log: {error}"))),
+        None => output::line(text),
+    };
+    if let Err(failure) = print_in_order(lines, write).await {
         failure.hint("the cluster goes on without its output").report();
     }
 }
 
-async fn print_in_order(mut lines: mpsc::UnboundedReceiver<Option<Said>>) -> Result<(), Failure> {
+async fn print_in_order(
+    mut lines: mpsc::UnboundedReceiver<Option<Said>>,
+    write: impl Fn(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     // Sorted by time; lines with the same time keep the order of their arrival.
     let mut held = BTreeMap::<(String, u64), (Instant, String)>::new();
     let mut count = 0;
@@ -105,7 +116,7 @@ async fn print_in_order(mut lines: mpsc::UnboundedReceiver<Option<Said>>) -> Res
         tokio::select! { biased;
             () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 if let Some((_, (_, text))) = held.pop_first() {
-                    output::line(text)?;
+                    write(&text)?;
                 }
             }
             line = lines.recv() => match line.flatten() {
@@ -113,7 +124,7 @@ async fn print_in_order(mut lines: mpsc::UnboundedReceiver<Option<Said>>) -> Res
                     count += 1;
                     held.insert((at, count), (Instant::now(), text));
                 }
-                None => return held.values().try_for_each(|(_, text)| output::line(text)),
+                None => return held.values().try_for_each(|(_, text)| write(text)),
             },
         }
     }

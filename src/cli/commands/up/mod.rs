@@ -4,13 +4,18 @@
 //! same data. [`supervise`] is the only loop that changes the state of the nodes. It receives events from
 //! [`child`] (one task per process), [`watch`] (a new leader), `control` (`bellwether node ...` in another
 //! terminal), and from signals. Only [`event_log`] writes to the terminal.
+//!
+//! For the tests of an application, [`temporary`] provides free ports and a directory, and [`script`] runs them.
 
 mod child;
 mod event_log;
 mod plan;
+mod script;
 mod supervise;
+mod temporary;
 mod watch;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use crate::cli::Failure;
@@ -18,7 +23,16 @@ use crate::cli::connect::endpoints;
 use crate::cli::local::control::DEFAULT_DIR;
 use bellwether_base::types::ElectionPolicy;
 
+const EXAMPLES: &str = "\
+Examples:
+  bellwether up                                  start three nodes, or continue with their data
+  bellwether up --temporary --run 'pytest -x'    run tests against a fresh cluster
+  bellwether up -- --replication-delay-ms 100    delay replication, as in exercise 2
+
+With --run or --output json, the nodes' log goes to up.log in the data directory.";
+
 #[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub struct Up {
     /// The number of nodes [default: 3, or the number of the cluster in the data directory]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::MAX_NODES)))]
@@ -32,6 +46,18 @@ pub struct Up {
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
     data_dir: PathBuf,
 
+    /// Use free ports and a new directory, which is deleted at the end, even after kill -9
+    #[arg(long, conflicts_with_all = ["port", "data_dir"])]
+    temporary: bool,
+
+    /// Run this shell command when all nodes are ready, with BELLWETHER_ENDPOINT set. Then stop, with its exit code
+    #[arg(long, value_name = "COMMAND", requires = "temporary")]
+    run: Option<OsString>,
+
+    /// With json, print one line with the endpoints when all nodes are ready, instead of their log
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Text)]
+    output: Output,
+
     /// How a new leader is elected when the old one fails
     #[arg(long, value_enum, value_name = "POLICY")]
     election: Option<ElectionPolicy>,
@@ -40,7 +66,7 @@ pub struct Up {
     #[arg(long)]
     tls: bool,
 
-    /// Turn on the laboratory: everyone who can open the web page of the cluster can cause faults in it.
+    /// Turn on the laboratory: everyone who can open the web console can cause faults in it.
     /// Never use it with important data
     #[arg(long)]
     lab: bool,
@@ -48,11 +74,35 @@ pub struct Up {
     /// More flags for `bellwether serve`, for every node
     #[arg(last = true, value_name = "SERVE FLAGS")]
     serve_flags: Vec<String>,
+
+    #[arg(skip)]
+    node_env: Vec<(&'static str, OsString)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Output {
+    Text,
+    Json,
 }
 
 impl Up {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
+        let temporary = self.temporary.then(|| temporary::Temporary::new(self.nodes)).transpose()?;
+        if let Some(temporary) = &temporary {
+            (self.port, self.data_dir) = (Some(temporary.port), temporary.dir().to_owned());
+            self.node_env = temporary.env().collect();
+        }
+
         let plan = plan::Plan::make(&self)?;
         endpoints::run_to_the_end(supervise::run(plan))
+    }
+
+    fn prints_json(&self) -> bool {
+        self.output == Output::Json
+    }
+
+    /// Whether standard output is for a program, so that the nodes' log must go elsewhere.
+    fn is_scripted(&self) -> bool {
+        self.prints_json() || self.run.is_some()
     }
 }

@@ -17,6 +17,7 @@ use super::Up;
 use crate::cli::Failure;
 use crate::cli::connect::context::Context;
 use crate::cli::local::{certificates, control, settings};
+use crate::cli::ui::help;
 use bellwether_base::env::etcd_around;
 use bellwether_base::types::ElectionPolicy;
 use bellwether_node::config::{Source, WrittenSettings};
@@ -107,7 +108,7 @@ pub struct Plan {
     /// The election policy that the user has chosen for the nodes.
     pub election: ElectionPolicy,
     shape: Shape,
-    up: Up,
+    pub up: Up,
     log: LogWishes,
     /// The kernel releases the lock when this process ends, however it ends.
     _lock: File,
@@ -117,7 +118,7 @@ impl Plan {
     pub fn make(up: &Up) -> Result<Self, Failure> {
         let (mut log, election) = check_serve_flags(&up.serve_flags, up.election)?;
         // The laboratory's clients write all the time, and their lines would push all others off the screen.
-        log.logs_writes &= !up.lab;
+        log.logs_writes &= !up.lab && !up.is_scripted();
         let dir = up.data_dir.clone();
         std::fs::create_dir_all(&dir).map_err(|error| in_dir(&dir, "cannot be created", &error))?;
         let dir = dir.canonicalize().map_err(|error| in_dir(&up.data_dir, "cannot be found", &error))?;
@@ -310,6 +311,7 @@ fn specs(shape: &Shape, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
         ];
         env.extend(up.election.map(|election| ("BELLWETHER_ELECTION", election.as_str().into())));
         env.extend(up.lab.then(|| ("BELLWETHER_LAB", "true".into())));
+        env.extend(up.node_env.iter().cloned());
         let control = dir.join(control::SOCKET);
         let own = ["serve", "--exit-with-stdin", "--control"].map(OsString::from);
         let own = own.into_iter().chain([control.into()]);
@@ -360,8 +362,8 @@ fn check_serve_flags(
     election: Option<ElectionPolicy>,
 ) -> Result<(LogWishes, ElectionPolicy), Failure> {
     let command = WrittenSettings::augment_args(Command::new("bellwether up --").no_binary_name(true));
-    let matches = command.try_get_matches_from(flags).unwrap_or_else(|error| error.exit());
-    let mut written = WrittenSettings::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let matches = command.try_get_matches_from(flags).map_err(|error| help::print(&error))?;
+    let mut written = WrittenSettings::from_arg_matches(&matches).map_err(|error| help::print(&error))?;
     for flag in EACH_ITS_OWN {
         if written.source(flag) == Some(&Source::Flag) {
             return Err(Failure::usage(format!("--{flag} must differ between the nodes, so `up` sets it"))

@@ -3,6 +3,8 @@
 //! Events come from four sources: processes that end, orders from another terminal, a new leader, and
 //! signals. The loop handles one event at a time, so no lock is needed.
 
+use std::cell::Cell;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -16,15 +18,20 @@ use tokio::time::Instant;
 use super::child::{self, Ended, Order};
 use super::event_log::{Hints, Terminal, what_to_try};
 use super::plan::{NodeSpec, Plan};
+use super::script::Script;
 use super::watch::{self, Leads};
-use crate::cli::Failure;
 use crate::cli::local::control::{self, Asked, DEFAULT_DIR};
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
 use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
 use bellwether_lab::Laboratory;
 
 /// How long a start or a restart waits for the node. Without a majority it will not be ready.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(50);
+/// Takes the log when standard output is for a program. Its last lines explain a failure.
+const LOG_FILE: &str = "up.log";
+const LAST_LINES: usize = 20;
 
 /// One node, and its process if it runs.
 struct Slot {
@@ -80,14 +87,24 @@ struct Supervisor {
     lab: Option<Laboratory>,
 }
 
-/// Starts the cluster and runs it until a signal, or until all nodes have ended by themselves.
+/// Starts the cluster and runs it until a signal, until the command of `--run` has ended, or until all nodes have
+/// ended by themselves.
 pub async fn run(plan: Plan) -> Result<(), Failure> {
-    let (terminal, printing) = Terminal::new(plan.shows_time);
+    let log = plan.up.is_scripted().then(|| plan.dir.join(LOG_FILE));
+    let file = log.as_ref().map(|log| File::create(log).map_err(cannot("create", log))).transpose()?;
+    let (terminal, printing) = Terminal::new(plan.shows_time, file);
     let printing = tokio::spawn(printing);
     let outcome = supervise(plan, &terminal).await;
     terminal.close();
     // The caller prints a failure after the last line of the cluster.
     let _ = printing.await;
+
+    if let (Some(log), Err(failure)) = (log, &outcome)
+        && !failure.is_passed()
+    {
+        let text = std::fs::read_to_string(log).unwrap_or_default();
+        text.lines().skip(text.lines().count().saturating_sub(LAST_LINES)).for_each(output::note);
+    }
     outcome
 }
 
@@ -103,27 +120,45 @@ async fn supervise(plan: Plan, terminal: &Terminal) -> Result<(), Failure> {
     let (ended, mut ends) = mpsc::unbounded_channel();
     let (asked, mut questions) = mpsc::unbounded_channel();
     let (news, mut leaders) = mpsc::unbounded_channel();
-    let dir = plan.dir.clone();
+    let (dir, up, script) = (plan.dir.clone(), plan.up.clone(), Script::of(&plan));
     let mut supervisor = Supervisor::new(plan, client.clone(), ended, terminal.clone());
     supervisor.start_all()?;
     tokio::spawn(control::serve(listener, asked));
-    tokio::spawn(watch::run(client, news));
+    tokio::spawn(watch::run(client.clone(), news));
+
+    let is_awaited = Cell::new(up.is_scripted());
+    let mut script = Box::pin(script.run(client, || is_awaited.set(false)));
     let outcome = loop {
         tokio::select! {
             biased;
-            () = stop.asked() => break Ok(()),
+            // The command of `--run` gets the signal, and may need the cluster to clean up.
+            () = stop.asked(), if up.run.is_none() => break Ok(()),
+            outcome = &mut script, if up.is_scripted() => break outcome,
             Some(end) = ends.recv() => {
+                let name = supervisor.slots[end.index].spec.name.clone();
                 supervisor.on_end(end);
-                if supervisor.is_lost() {
-                    break Err(Failure::error("all nodes have ended").hint("their last log lines above show the reason"));
+                if is_awaited.get() || supervisor.is_lost() {
+                    let what = match is_awaited.get() {
+                        true => format!("{name} has ended before the cluster was ready"),
+                        false => "all nodes have ended".to_owned(),
+                    };
+                    break Err(Failure::error(what).hint("the last log lines above show the reason"));
                 }
             }
             Some(question) = questions.recv() => supervisor.on_question(question).await,
             Some(leads) = leaders.recv() => supervisor.on_leader(&leads),
         }
     };
-    supervisor.stop_all(&mut ends, &mut stop).await;
-    terminal.say(&format!("Stopped. The data is in {}; the next `up` continues with it.", dir.display()));
+    drop(script);
+
+    if up.temporary {
+        supervisor.stop_all(Order::Kill, &mut ends, &mut stop).await;
+        terminal.say("Stopped. The temporary data is deleted.");
+    } else {
+        terminal.say("Stopping all nodes (press Ctrl-C again to kill them)");
+        supervisor.stop_all(Order::Stop, &mut ends, &mut stop).await;
+        terminal.say(&format!("Stopped. The data is in {}; the next `up` continues with it.", dir.display()));
+    }
     outcome
 }
 
@@ -358,14 +393,13 @@ impl Supervisor {
         let page = format!("{}://localhost:{}", self.hints.scheme(), leader.1);
         self.terminal.say(&match self.lab {
             Some(_) => format!("The lessons are at {page}/#lab"),
-            None => format!("The web page is at {page}"),
+            None => format!("The web console is at {page}"),
         });
     }
 
-    /// Lets every node drain. A second signal kills the remaining nodes.
-    async fn stop_all(&mut self, ends: &mut mpsc::UnboundedReceiver<Ended>, stop: &mut Stop) {
-        self.terminal.say("Stopping all nodes (press Ctrl-C again to kill them)");
-        self.order_all(Order::Stop);
+    /// Gives every node the order, and waits for its end. A further signal kills the remaining nodes.
+    async fn stop_all(&mut self, order: Order, ends: &mut mpsc::UnboundedReceiver<Ended>, stop: &mut Stop) {
+        self.order_all(order);
         while self.slots.iter().any(|slot| slot.orders.is_some()) {
             tokio::select! {
                 biased;

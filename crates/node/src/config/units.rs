@@ -1,0 +1,89 @@
+//! Sizes and times in settings. A bare number has the unit in the setting's name.
+
+use std::time::Duration;
+
+/// Kubernetes leaves out the `B`. A bare `G` is refused, because it is 1000^3 there, but 1024^3 in Docker and systemd.
+const SIZES: [(&[&str], u64); 9] = [
+    (&["", "b"], 1),
+    (&["kb"], 1000),
+    (&["mb"], 1000_u64.pow(2)),
+    (&["gb"], 1000_u64.pow(3)),
+    (&["tb"], 1000_u64.pow(4)),
+    (&["kib", "ki"], 1 << 10),
+    (&["mib", "mi"], 1 << 20),
+    (&["gib", "gi"], 1 << 30),
+    (&["tib", "ti"], 1 << 40),
+];
+
+pub fn bytes<T: TryFrom<u128>>(text: &str) -> Result<T, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit = unit.trim().to_lowercase();
+    if matches!(unit.as_str(), "k" | "m" | "g" | "t") {
+        let (number, unit) = (number.trim(), unit.to_uppercase());
+        return Err(format!("the unit is ambiguous; write {number}{unit}iB or {number}{unit}B"));
+    }
+
+    // The digits without their point, so that no precision is lost: 1.5 is 15 / 10.
+    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+    let size = || {
+        let (_, factor) = SIZES.iter().find(|(names, _)| names.contains(&unit.as_str()))?;
+        let digits: u128 =
+            format!("{whole}{fraction}").parse().ok().filter(|_| *factor > 1 || fraction.is_empty())?;
+        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        T::try_from(digits.checked_mul((*factor).into())? / divisor).ok()
+    };
+    size().ok_or_else(|| "write a number of bytes, or a size such as 64MiB or 8GB".to_owned())
+}
+
+pub fn milliseconds(text: &str) -> Result<u64, String> {
+    time(text, Duration::from_millis(1), "milliseconds")
+}
+
+pub fn seconds(text: &str) -> Result<u64, String> {
+    time(text, Duration::from_secs(1), "seconds")
+}
+
+fn time(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
+    let with_unit = || {
+        // `5M` would be five months, and is more often a mistake for five minutes.
+        let nanos = bellwether_base::duration::parse(text).filter(|_| !text.contains('M'))?.as_nanos();
+        // Rounding could turn a short time into 0, which switches many settings off.
+        u64::try_from(nanos / unit.as_nanos()).ok().filter(|_| nanos.is_multiple_of(unit.as_nanos()))
+    };
+    let count = text.parse().ok().or_else(with_unit);
+    count.ok_or_else(|| format!("write a whole number of {units}, or a time such as 90s, 5m or 7d"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_exact_or_refused() {
+        let sizes = [
+            ("0", 0),
+            ("+7", 7),
+            ("8GiB", 8 << 30),
+            ("1.5 mib", 3 << 19),
+            ("2Gi", 2 << 30),
+            ("5MB", 5_000_000),
+        ];
+        for (text, size) in sizes.into_iter().chain([("18446744073709551615", u64::MAX)]) {
+            assert_eq!(bytes::<u64>(text), Ok(size), "{text}");
+        }
+        for text in ["", "GiB", "-1KiB", "1.5", "1,5GiB", "1e3", "8Gb/s", "16777216TiB", "1.2.3MB"] {
+            assert!(bytes::<u64>(text).is_err(), "{text}");
+        }
+        assert_eq!(bytes::<u64>("8g"), Err("the unit is ambiguous; write 8GiB or 8GB".to_owned()));
+    }
+
+    #[test]
+    fn times_are_exact_or_refused() {
+        assert_eq!(["250", "1.5s", "7d"].map(milliseconds), [Ok(250), Ok(1500), Ok(604_800_000)]);
+        assert_eq!(["300", "5m"].map(seconds), [Ok(300), Ok(300)]);
+        for text in ["", "-1", "1.5", "500us", "5M", "soon", "18446744073709551615s"] {
+            assert!(milliseconds(text).is_err(), "{text}");
+        }
+        assert!(seconds("500ms").is_err());
+    }
+}

@@ -1,0 +1,82 @@
+//! Users find the right command, and a hint works when it is pasted.
+
+use super::user::User;
+use crate::support::{Up, bellwether, told};
+
+/// The command between the backquotes of a hint.
+fn quoted(told: &str) -> &str {
+    told.split('`').nth(1).unwrap_or_else(|| panic!("no command in {told:?}"))
+}
+
+#[test]
+fn the_words_of_other_tools_lead_to_a_command() {
+    for (word, command) in
+        [("set", "put"), ("rm", "del"), ("backup", "snapshot save"), ("version", "--version")]
+    {
+        let output = bellwether(&[word, "a"]);
+        assert_eq!(output.status.code(), Some(2));
+        assert_eq!(quoted(&told(&output)), format!("bellwether {command}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hints_name_what_the_command_and_the_user_can_do() {
+    let user = User::new().await;
+    user.put("config/a", "1").await;
+    let told = user.run("bellwether history config/").await.told;
+    assert!(user.done(quoted(&told)).await.out.contains("config/a"));
+
+    user.done(
+        "echo secret > password; bellwether user add bob < password; bellwether auth enable < password",
+    )
+    .await;
+    let told = user.run("bellwether get config/a --user bob --password-file password").await.told;
+    assert!(!told.contains("log in"), "{told}");
+    user.done(&format!("{} --help", quoted(&told))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_and_the_list_name_the_holder() {
+    let user = User::new().await;
+    let _holder = user.start("exec bellwether lock job -- sh -c 'echo $BELLWETHER_LEASE > lease; sleep 600'");
+    let lease = user.wait_for("lease").await;
+    let _waiter = user.start("exec bellwether lock job -- true 2> note");
+    assert!(user.wait_for("note").await.contains(lease.trim()));
+
+    let listed = user.done("bellwether lock --list").await.out;
+    let row: Vec<&str> = listed.lines().nth(1).expect("a row").split_whitespace().collect();
+    assert_eq!([row[0], row[1], row[3]], ["job", lease.trim(), "1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_printed_command_starts_a_new_member_with_tls() {
+    let up = Up::start_with(&["--tls"], &[]).await;
+    let port = crate::support::free_ports(1)[0];
+    let told =
+        up.run(&format!("bellwether member replace node-3 https://localhost:{port}")).expect("accepted");
+    let (_, command) = told.trim().split_once("Start it there with: ").expect("a command");
+
+    let script = format!(
+        "cluster=bellwether-data/cluster; export BELLWETHER_CLUSTER_SECRET_FILE=$cluster/secret
+        CERT=$cluster/tls/node-3.crt KEY=$cluster/tls/node-3.key; {command} & trap 'kill $!' EXIT
+        until bellwether member list | grep -q 'yes.*:{port}'; do kill -0 $! || exit 1; sleep 0.1; done"
+    );
+    up.run(&script).expect("the new member votes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_of_other_tools_are_read_as_they_are_meant() {
+    let user = User::new().await;
+    user.write("consul.json", r#"[{"key": "db/port", "flags": 0, "value": "NTQzMg=="}]"#);
+    user.write("app.properties", "# Spring\r\nserver.port = 80\\\r\n  80\r\n");
+    user.done("bellwether import consul.json && bellwether import app.properties --prefix app/").await;
+    assert_eq!(user.done("bellwether get db/port").await.out, "5432\n");
+    assert!(user.done("bellwether get app/ --prefix").await.out.contains("8080"));
+
+    let values = serde_json::json!({"pod": {"annotations": {"prometheus.io/scrape": "true"}, "size": 1}});
+    user.write("values.json", values.to_string());
+    assert!(user.done("bellwether import values.json --prefix split/").await.told.contains("--keep-names"));
+    let back =
+        user.done("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&back.out).expect("JSON"), values);
+}
