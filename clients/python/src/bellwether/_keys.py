@@ -1,0 +1,139 @@
+"""The operations on keys. Their docstrings are those of the clients' methods."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import httpx
+
+from ._errors import RefusedError
+from ._session import Call, Session
+from ._steps import Steps
+from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, value_of
+
+PAGE_ROWS = 1000
+BYTES = "application/octet-stream"
+CLUSTER = "X-Bellwether-Cluster"
+
+
+def get(session: Session, key: str, default: Any = None, *, stale: bool = False) -> Steps[Any]:
+    """Returns the newest value, or `default`. With `stale`, it may be older, but the read needs no quorum."""
+    found = yield from entry(session, key, stale=stale)
+    return default if found is None else found.value
+
+
+def get_bytes(session: Session, key: str, *, stale: bool = False) -> Steps[bytes | None]:
+    """Returns the stored bytes, even if they happen to be valid JSON."""
+    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), headers={"Accept": BYTES})
+    response = yield from _unless_missing(session, call)
+    return None if response is None else response.content
+
+
+def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | None]:
+    """Returns the value with its revision, or `None`."""
+    response = yield from _unless_missing(session, Call("GET", f"/key/{segment(key)}", _consistency(stale)))
+    if response is None:
+        return None
+    row = response.json()
+    return Entry(value_of(row), row["revision"], row["createRevision"], row["version"])
+
+
+def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Steps[Listing]:
+    """Returns all keys with this prefix, and their values, as of one revision."""
+    return (yield from list_in_cluster(session, prefix, stale))[0]
+
+
+def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str]]:
+    """Also returns the id of the cluster to which the revision belongs."""
+    listing, headers = Listing(), {}
+    place: Json = _consistency(stale)
+    while True:
+        response = yield from session.call(
+            Call("GET", "/v1/keys", {"prefix": prefix, "limit": PAGE_ROWS, **place}, headers=headers)
+        )
+        page, headers = response.json(), {CLUSTER: response.headers[CLUSTER]}
+        listing.revision = listing.revision or page["revision"]
+        listing.update((key_of(row), value_of(row)) for row in page["keys"])
+        if not page["more"]:
+            return listing, headers[CLUSTER]
+
+        # The next page may come from another node, which must first reach the revision.
+        place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}
+        place |= {"revision": listing.revision, "min_revision": listing.revision}
+
+
+def put(
+    session: Session, key: str, value: object, *, ttl: float | None = None, if_revision: int | None = None
+) -> Steps[int]:
+    """Stores a value, and returns its revision.
+
+    The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `if_revision`, the key must
+    have this revision, or not exist if it is 0; otherwise `ConditionFailedError` is raised.
+    """
+    body, kind = (value, BYTES) if isinstance(value, bytes) else (to_json(value), "application/json")
+    # The cluster's default may be to acknowledge a write before it has a revision.
+    params = {"ack": "quorum"} if ttl is None else {"ack": "quorum", "ttl": f"{ttl * 1000:.0f}ms"}
+    headers = {"Content-Type": kind, **_condition(if_revision)}
+    response = yield from session.call(Call("PUT", f"/key/{segment(key)}", params, body, headers, "once"))
+    return int(response.json()["revision"])
+
+
+def delete(session: Session, key: str, *, if_revision: int | None = None) -> Steps[bool]:
+    """Deletes a key, and returns whether it existed."""
+    call = Call("DELETE", f"/key/{segment(key)}", headers=_condition(if_revision), effect="once")
+    return (yield from _unless_missing(session, call)) is not None
+
+
+def delete_prefix(session: Session, prefix: str) -> Steps[int]:
+    """Atomically deletes all keys with this prefix, which must not be empty, and returns their number."""
+    response = yield from session.call(Call("DELETE", "/v1/keys", {"prefix": prefix}, effect="once"))
+    return int(response.json()["deleted"])
+
+
+def increment(session: Session, key: str, by: int = 1) -> Steps[int]:
+    """Atomically adds to an integer, and returns the sum. A missing key counts as 0."""
+    response = yield from session.call(Call("POST", f"/v1/increment/{segment(key)}", {"by": by}, effect="once"))
+    return int(response.json()["value"])
+
+
+def txn(
+    session: Session, *, when: Iterable[Compare] = (), then: Iterable[Op] = (), otherwise: Iterable[Op] = ()
+) -> Steps[TxnResult]:
+    """Atomically runs `then` if all conditions hold, and `otherwise` if not."""
+    return result_of((yield from raw_txn(session, when, then, otherwise)))
+
+
+def raw_txn(session: Session, when: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Steps[Json]:
+    parts: dict[str, Iterable[Compare | Op]] = {"if": when, "then": then, "else": otherwise}
+    body = to_json({name: [it.fields for it in part] for name, part in parts.items()})
+    response = yield from session.call(Call("POST", "/v1/txn", body=body, effect="once"))
+    return dict(response.json())
+
+
+def result_of(reply: Json) -> TxnResult:
+    values = {row["get"]: value_of(row) for row in reply["results"] if "get" in row and row["exists"]}
+    return TxnResult(reply["succeeded"], reply["revision"], values)
+
+
+def leader(session: Session, name: str) -> Steps[Leader | None]:
+    """Returns the leader of an election, or `None`."""
+    found = (yield from session.call(Call("GET", f"/v1/elections/{segment(name)}"))).json()
+    return Leader(value_of(found), found["fencingToken"]) if found["led"] else None
+
+
+def _consistency(stale: bool) -> Json:
+    return {"consistency": "local" if stale else "linearizable"}
+
+
+def _condition(revision: int | None) -> dict[str, str]:
+    if revision is None:
+        return {}
+    return {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
+
+
+def _unless_missing(session: Session, call: Call) -> Steps[httpx.Response | None]:
+    try:
+        return (yield from session.call(call))
+    except RefusedError as error:
+        if error.code != "key-not-found":
+            raise
+        return None

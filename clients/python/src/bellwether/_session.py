@@ -1,0 +1,223 @@
+"""Sends a request to the right node, and again where that is safe.
+
+Requests go to the leader if it is among the endpoints, and otherwise to a node that forwards them. The addresses that
+nodes advertise are never used, so a tunnel or a load balancer is enough, and the login goes nowhere else.
+
+A write that got no response may have been applied. It is repeated only with its idempotency key, by which the cluster
+applies it once. From then on, only the cluster's log can say that it failed; every other error means *unknown*.
+"""
+
+import uuid
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Literal
+
+import httpx
+
+from . import _errors
+from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
+from ._settings import Settings
+from ._steps import Sleep, Steps, now
+from ._values import Json, to_json
+
+# The pauses between attempts double. The longest is much shorter than an election.
+FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
+# A node that does not report its status in this time is paused or cut off.
+STATUS_SECONDS = 2.0
+# The client waits longer than the node does, because the node's response says more than a timeout.
+GRACE_SECONDS = 0.25
+# The longest `timeout` that a node accepts.
+LONGEST_ATTEMPT = 60.0
+# A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
+UPGRADE_SECONDS = 5.0
+
+# Failures before any byte of the request was sent.
+NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+# Results that the cluster stores with the idempotency key, so a repetition gets them only if the first attempt did.
+RESULTS = ("precondition-failed", "key-not-found", "no-integer")
+REFUSALS: dict[int, type[Error]] = {
+    401: AuthError,
+    403: AuthError,
+    410: _errors.CompactedError,
+    412: _errors.ConditionFailedError,
+}
+
+
+@dataclass(frozen=True)
+class Call:
+    method: str
+    path: str
+    params: Mapping[str, str | int] = field(default_factory=dict)
+    body: bytes = b""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    effect: Literal["none", "harmless", "once"] = "none"
+    """A harmless write, such as a renewal, may be applied twice."""
+    wait: float = 0
+    """The seconds for which the node may hold the request back, in addition to the timeout."""
+
+
+class _NoAnswerError(Error):
+    """An attempt failed after its request was sent."""
+
+
+class Session:
+    """Threads share a session without a lock. Each field is replaced whole, and a stale one only costs an attempt."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.timeout, self._login = settings.timeout, settings.login
+        # The nodes that have failed most recently come last.
+        self._endpoints = settings.endpoints
+        self._node: str | None = None
+        self._leader: str | None = None
+        # An upgraded cluster accepts idempotency keys only at the price of its rollback.
+        self._has_keys = False
+        self._found_at = 0.0
+        # `None` before the login, and empty if the cluster needs none.
+        self._token: str | None = None
+
+    def call(self, call: Call, timeout: float | None = None) -> Steps[httpx.Response]:
+        timeout = self.timeout if timeout is None else timeout
+        deadline, pause = now() + call.wait + timeout, FIRST_PAUSE
+        key: str | None = None
+        doubt: Error | None = None
+
+        if not self._has_keys and now() > self._found_at + UPGRADE_SECONDS:
+            self._node = None
+
+        while True:
+            node = None
+            try:
+                node = self._node or (yield from self._find_node(deadline))
+                if call.effect == "once" and key is None and self._has_keys:
+                    key = uuid.uuid4().hex
+                can_repeat = call.effect != "once" or key is not None
+                # An attempt that can be repeated leaves time for another node, in case this one is paused.
+                limit = min(deadline - now(), timeout / 3 if can_repeat else timeout, LONGEST_ATTEMPT)
+                return (yield from self._attempt(node, call, key, max(limit, 0.001)))
+            except RefusedError as error:
+                if doubt is None or error.code in RESULTS:
+                    raise
+                raise OutcomeUnknownError(f"{doubt}; then: {error}") from None
+            except (UnavailableError, _NoAnswerError) as error:
+                self._leave(node)
+                if isinstance(error, _NoAnswerError) and call.effect == "once":
+                    doubt = doubt or error
+                if doubt and (key is None or now() + pause >= deadline):
+                    raise OutcomeUnknownError(f"the write may or may not have been applied: {doubt}") from None
+                if now() + pause >= deadline:
+                    raise UnavailableError(str(error), error.code) from None
+
+            yield Sleep(pause)
+            pause = min(pause * 2, LONGEST_PAUSE)
+
+    def _leave(self, node: str | None) -> None:
+        self._node = None
+        self._endpoints = sorted(self._endpoints, key=lambda other: other == node)
+
+    def _find_node(self, deadline: float) -> Steps[str]:
+        """Returns the leader, or else the first node that knows one, or else the first that answers."""
+        answers: list[tuple[str, Json]] = []
+        failures: list[str] = []
+        for node in self._endpoints:
+            limit = min(STATUS_SECONDS, (deadline - now()) / 2)
+            try:
+                response = yield from _send(node, "GET", "/status?limit=0", max(limit, GRACE_SECONDS))
+                answers.append((node, _status(node, response)))
+            except (UnavailableError, _NoAnswerError) as error:
+                self._leave(node)
+                failures.append(str(error))
+            if answers and answers[-1][1]["role"] == "leader":
+                break
+        if not answers:
+            raise UnavailableError("; ".join(failures))
+
+        node, status = max(answers, key=lambda it: (it[1]["role"] == "leader", bool(it[1].get("leaderId"))))
+        self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
+        self._found_at = now()
+        return node
+
+    def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[httpx.Response]:
+        params = {**call.params, "timeout": f"{limit * 1000:.0f}ms"}
+        if call.effect != "none":
+            params["forward"] = "true"
+        if call.wait:
+            params["wait"] = f"{call.wait * 1000:.0f}ms"
+        target = f"{call.path}?{httpx.QueryParams(params)}"
+        headers = {**call.headers, **({"Idempotency-Key": key} if key else {})}
+
+        while True:
+            token, is_fresh = self._token, False
+            if self._login and token is None:
+                token = self._token = yield from _log_in(node, self._login, max(limit, STATUS_SECONDS))
+                is_fresh = True
+            if token:
+                headers["Authorization"] = f"Bearer {token}"
+            response = yield from _send(
+                node, call.method, target, call.wait + limit + GRACE_SECONDS, call.body, headers
+            )
+            if response.status_code != 401 or not self._login or is_fresh:
+                break
+            # The token has expired, or authentication was turned on.
+            self._token = None
+
+        if not response.is_success:
+            raise _failure(node, response)
+        if response.headers.get("X-Bellwether-Leader", self._leader) != self._leader:
+            self._node = None
+        return response
+
+
+def _send(
+    node: str, method: str, target: str, limit: float, body: bytes = b"", headers: Mapping[str, str] | None = None
+) -> Steps[httpx.Response]:
+    # A node that cannot be reached must not use up the time for which a request may wait on the server.
+    timeout = httpx.Timeout(limit, connect=min(limit, STATUS_SECONDS)).as_dict()
+    result = yield httpx.Request(method, node + target, content=body, headers=headers, extensions={"timeout": timeout})
+    if isinstance(result, httpx.Response):
+        return result
+    why = f"{node}: {str(result) or type(result).__name__}"
+    raise UnavailableError(why) if isinstance(result, NOT_SENT) else _NoAnswerError(why)
+
+
+def _fields(response: httpx.Response) -> Json:
+    """A proxy's response need not be JSON."""
+    try:
+        fields = response.json()
+    except ValueError:
+        return {}
+    return fields if isinstance(fields, dict) else {}
+
+
+def _message(node: str, response: httpx.Response) -> str:
+    fields = _fields(response)
+    parts = [str(fields[name]) for name in ("error", "hint") if fields.get(name)]
+    return "; ".join(parts) or f"{node} responded with status {response.status_code}"
+
+
+def _status(node: str, response: httpx.Response) -> Json:
+    if "role" not in (status := _fields(response)):
+        raise UnavailableError(f"{node} does not answer like a Bellwether node: {_message(node, response)}")
+    return status
+
+
+def _log_in(node: str, login: Json, limit: float) -> Steps[str]:
+    try:
+        response = yield from _send(node, "POST", "/v3/auth/authenticate", limit, to_json(login))
+    except _NoAnswerError as error:
+        # The request that needs the login was not sent, so its outcome is not in doubt.
+        raise UnavailableError(str(error)) from None
+    token, message = _fields(response).get("token"), _message(node, response)
+    if token or "authentication is not enabled" in message:
+        return str(token or "")
+    raise AuthError(message) if response.status_code in (400, 401, 403) else UnavailableError(message)
+
+
+def _failure(node: str, response: httpx.Response) -> Error:
+    fields, status = _fields(response), response.status_code
+    message, code = _message(node, response), fields.get("code")
+    # A proxy's 502 or 504 has no `outcome`, and says nothing about the write behind it.
+    if fields.get("outcome") == "unknown" or (status >= 500 and fields.get("outcome") != "not_applied"):
+        return _NoAnswerError(message, code)
+    if status in (408, 429) or (status >= 500 and status != 507):
+        return UnavailableError(message, code)
+    return REFUSALS.get(status, RefusedError)(message, code)

@@ -1,0 +1,71 @@
+"""Fresh clusters for tests. pytest finds the fixtures `bellwether_cluster` and `bellwether_client` by itself.
+
+They need the program `bellwether` on the `PATH`, or its path in the variable `BELLWETHER`.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from typing import Self
+
+import pytest
+
+from ._blocking import Client
+
+
+class Cluster:
+    """A cluster of `bellwether up --temporary`, which takes further `flags`, such as `"--nodes=1"` or `"--tls"`."""
+
+    def __init__(self, *flags: str) -> None:
+        program = shutil.which(os.environ.get("BELLWETHER") or "bellwether")
+        if program is None:
+            raise FileNotFoundError("the program bellwether is not on the PATH; set BELLWETHER to its path")
+        self._program = program
+
+        # `cat` ends with its input, and the cluster with `cat`, even if this process is killed.
+        command = [program, "up", "--temporary", "--output=json", "--run=exec cat", *flags]
+        self._up = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert self._up.stdout is not None
+        if not (line := self._up.stdout.readline()):
+            self.close()
+            raise RuntimeError("the cluster did not start; standard error has the reason")
+
+        ready = json.loads(line)
+        self.endpoints: list[str] = ready["endpoints"]
+        self.env: dict[str, str] = ready["env"]
+        """The variables with which clients and the command line find this cluster."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._up.communicate()
+
+    def cli(self, *words: str) -> str:
+        """Runs a command of `bellwether`, such as `cli("node", "kill", "node-1")`, and returns its output."""
+        command, env = [self._program, *words], os.environ | self.env
+        return subprocess.run(command, env=env, check=True, text=True, stdout=subprocess.PIPE).stdout
+
+
+@pytest.fixture
+def bellwether_cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """Three fresh nodes. A `Client()` without arguments connects to them, also in a child process."""
+    # The login and the certificates of a developer's real cluster are not meant for this one.
+    for name in ("CONTEXT", "USER", "PASSWORD_FILE", "CACERT", "CERT", "KEY"):
+        monkeypatch.delenv(f"BELLWETHER_{name}", raising=False)
+    with Cluster() as cluster:
+        for name, value in cluster.env.items():
+            monkeypatch.setenv(name, value)
+        yield cluster
+
+
+@pytest.fixture
+def bellwether_client(bellwether_cluster: Cluster) -> Iterator[Client]:
+    """A client of `bellwether_cluster`."""
+    with Client(bellwether_cluster.endpoints) as client:
+        yield client

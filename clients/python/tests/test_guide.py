@@ -1,0 +1,86 @@
+"""Runs the code of the clients guide. The test `docs::every_guide` runs its shell commands."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from textwrap import indent
+
+import pytest
+from support import PATIENCE, ROOT, build_go, fetch
+
+BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```", (ROOT / "docs/guides/clients.md").read_text(), re.DOTALL | re.MULTILINE)
+
+
+def code(language, cluster, is_wanted=lambda _: True):
+    text = "\n".join(block for kind, block in BLOCKS if kind == language and is_wanted(block))
+    assert text
+    return re.sub(r"localhost:400(\d)", lambda it: cluster.endpoints[int(it[1]) - 1].partition("://")[2], text)
+
+
+def run(*command, cwd=None):
+    subprocess.run(command, cwd=cwd, check=True, timeout=2 * PATIENCE)
+
+
+def test_each_language_has_a_test():
+    assert {kind for kind, _ in BLOCKS} == {"sh", "python", "rust", "go", "js", "java"}
+
+
+def test_python(cluster, client, tmp_path):
+    # pytest runs the module, and then the test in it.
+    (tmp_path / "test_guide.py").write_text(code("python", cluster, lambda block: "cacert" not in block))
+    run(sys.executable, "-m", "pytest", cwd=tmp_path)
+    assert client.get("backup/progress") == 2
+
+
+def test_python_with_tls(secured, tmp_path):
+    run(sys.executable, "-c", code("python", secured, lambda block: "cacert" in block), cwd=tmp_path)
+
+
+def test_rust(cluster, client):
+    # The example differs only in taking its endpoints from a variable.
+    _, after_connecting = code("rust", cluster).split("\n", 1)
+    assert indent(after_connecting, "    ") in (ROOT / "crates/client/examples/guide.rs").read_text()
+    run(Path(os.environ["TARGET"]) / "debug/examples/guide")
+    assert client.get("color") == "red"
+
+
+def test_go(cluster, client, tmp_path):
+    run(build_go(tmp_path, code("go", cluster)))
+    assert client.list() == {"color": "red", "backup/progress": 1}
+
+
+def test_node(cluster, client, tmp_path):
+    shutil.copytree(ROOT / "tests/etcd/clients/javascript", tmp_path, dirs_exist_ok=True)
+    fetch(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], tmp_path)
+    (tmp_path / "guide.mjs").write_text(f"import {{ Etcd3 }} from 'etcd3';\n{code('js', cluster)}process.exit();")
+    run("node", tmp_path / "guide.mjs")
+    assert client.list() == {"config/color": "red", "seen": True}
+
+
+def test_java(cluster, client, tmp_path):
+    shutil.copy(ROOT / "tests/etcd/clients/java/pom.xml", tmp_path)
+    plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
+    fetch(["mvn", "--quiet", "--batch-mode", "-DoutputDirectory=jars", f"{plugin}:copy-dependencies"], tmp_path)
+    (tmp_path / "Guide.java").write_text(f"""
+        import io.etcd.jetcd.*;
+        import io.etcd.jetcd.support.Observers;
+        import static java.nio.charset.StandardCharsets.UTF_8;
+        class Guide {{ public static void main(String[] words) {{
+            try {{ {code("java", cluster)} System.exit(0); }}
+            catch (Exception error) {{ error.printStackTrace(); System.exit(1); }}
+        }} }}""")
+    run("java", "-cp", "jars/*", "Guide.java", cwd=tmp_path)
+    assert client.list() == {"color": "red"}
+
+
+@pytest.mark.parametrize("source", ["{}/clients/python", "git+file://{}#subdirectory=clients/python"])
+def test_pip_installs_it(source, tmp_path):
+    checkout, installed = tmp_path / "checkout", tmp_path / "installed"
+    shutil.copytree(ROOT / "clients/python", checkout / "clients/python")
+    for words in ("init", "add .", "-c user.name=test -c user.email=test@example.org commit -m test"):
+        run("git", *words.split(), cwd=checkout)
+    run(sys.executable, "-m", "pip", "install", "--no-deps", "--target", installed, source.format(checkout))
+    assert (installed / "bellwether/py.typed").exists()

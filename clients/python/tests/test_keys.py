@@ -1,0 +1,110 @@
+"""Keys, and what a caller learns when a request fails."""
+
+import asyncio
+import time
+
+import bellwether
+import pytest
+from bellwether import Client, Compare, Op
+from support import LossyProxy, kill_leader, leader_of
+
+VALUES = [None, True, 2**70, 1.5, "", "é \n", {"value": 1}, [{"a": None}], b"\xff\x00", b"plain", b""]
+KEYS = ["a/b", "..", "a/../b", "a b?c=%2F#d", "/", "é", "a//"]
+
+
+def test_values_and_keys_come_back_as_they_were(client):
+    for value in VALUES:
+        client.put("put", value)
+        client.txn(then=[Op.put("txn", value)])
+        assert client.get("put", "missing") == value
+        assert client.list() == {"put": value, "txn": value}
+        assert client.txn(when=[Compare.value("put", value), Compare.value("txn", value)])
+    assert client.delete("put") and client.delete("txn") and not client.delete("put")
+
+    for key in KEYS:
+        client.put(key, key)
+    assert client.list() == {key: client.get(key) for key in KEYS} == {key: key for key in KEYS}
+
+
+def test_conditions_and_refusals_change_nothing(client):
+    revision = client.put("a", 1, if_revision=0)
+    for wrong in (0, revision + 1):
+        with pytest.raises(bellwether.ConditionFailedError):
+            client.put("a", 2, if_revision=wrong)
+    result = client.txn(when=[Compare.missing("a")], then=[Op.delete("a")], otherwise=[Op.get("a")])
+    assert not result and result.values == {"a": 1}
+    with pytest.raises(bellwether.RefusedError):
+        client.delete_prefix("")
+    assert client.entry("a").revision == revision
+
+
+def test_a_list_has_all_pages(client):
+    for start in range(0, 2500, 100):
+        client.txn(then=[Op.put(f"k/{number}", number) for number in range(start, start + 100)])
+    assert client.list("k/") == {f"k/{number}": number for number in range(2500)}
+    assert client.delete_prefix("k/") == 2500
+
+
+def test_a_write_whose_response_is_lost_is_applied_once(cluster):
+    proxy = LossyProxy(cluster.endpoints[0], b"/increment/", losses=2)
+    with Client(proxy.endpoint) as client:
+        assert (client.increment("count"), client.get("count"), proxy.losses) == (1, 1, 0)
+
+
+def test_a_write_without_any_response_is_unknown(cluster):
+    proxy = LossyProxy(cluster.endpoints[0], b"/increment/", losses=10**6)
+    with Client(proxy.endpoint, timeout=2) as client:
+        with pytest.raises(bellwether.OutcomeUnknownError):
+            client.increment("count")
+        assert client.get("count") == 1
+
+
+def test_a_write_that_reaches_no_node_has_failed(cluster):
+    for node in (1, 2, 3):
+        cluster.cli("node", "kill", f"node-{node}")
+    with Client(timeout=0.5) as client, pytest.raises(bellwether.UnavailableError):
+        client.put("a", 1)
+
+
+def test_it_fails_over_from_a_dead_and_a_paused_leader(cluster, client):
+    kill_leader(cluster, client)
+    assert client.increment("count") == 1
+    cluster.cli("node", "pause", leader_of(cluster))
+    assert client.increment("count") == 2
+
+
+def test_tls_logins_and_expired_tokens(secured):
+    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice"}
+    with Client(secured.endpoints, password="rabbit-hole", **options) as client:
+        client.put("backup/a", 1)
+        # Any request would prolong the token.
+        time.sleep(2.5)
+        assert client.get("backup/a") == 1
+        with pytest.raises(bellwether.AuthError):
+            client.put("other", 1)
+    with Client(secured.endpoints, password="wrong", **options) as client, pytest.raises(bellwether.AuthError):
+        client.get("backup/a")
+    with Client(secured.endpoints, timeout=1) as client, pytest.raises(bellwether.Error, match="CERTIFICATE"):
+        client.get("backup/a")
+
+
+def test_tasks_share_a_client_and_a_lock(cluster):
+    async def count(client):
+        async with client.lock("count") as lock:
+            await lock.put("count", await client.get("count", 0) + 1)
+
+    async def main():
+        async with bellwether.AsyncClient() as client:
+            changes, view = await client.watch("count"), await client.view("cou")
+            await asyncio.gather(*(count(client) for _ in range(10)))
+            assert [(await anext(changes)).value for _ in range(10)] == list(range(1, 11))
+            while view.get("nt") != 10:
+                await asyncio.sleep(0.02)
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.parametrize("endpoints", ["", "ftp://a", "http://a/path", "http://user:secret@a", "a:port"])
+def test_a_wrong_endpoint_is_named(endpoints):
+    with pytest.raises(ValueError, match="endpoint"):
+        Client(endpoints)

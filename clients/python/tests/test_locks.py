@@ -1,0 +1,121 @@
+"""One holder at a time, whatever happens to the cluster or the holder, and whichever client it uses."""
+
+import os
+import select
+import signal
+import sys
+import time
+
+import bellwether
+import pytest
+from support import PATIENCE, build_go, eventually, kill_leader
+
+WORKERS, ROUNDS = 20, 10
+
+# Prints its number of confirmed increments. The read and the write are separate, so only the lock makes this exact.
+WORKER = f"""
+import bellwether
+done = 0
+with bellwether.Client(timeout=60) as client:
+    while done < {ROUNDS} or not client.get("stop"):
+        try:
+            with client.lock("count", ttl=10) as lock:
+                lock.put("count", client.get("count", 0) + 1)
+                done += 1
+        except bellwether.LockLostError:
+            pass
+print(done)
+"""
+
+SLEEPER = """
+import bellwether
+try:
+    with bellwether.Client(timeout=60) as client, client.lock("count", ttl=2) as lock:
+        stale = client.get("count", 0)
+        print("holds", flush=True)
+        input()
+        lock.put("count", stale + 1)
+        print("written")
+except bellwether.LockLostError:
+    print("refused")
+"""
+
+
+def test_twenty_processes_count_exactly(cluster, client, start):
+    workers = [start(sys.executable, "-c", WORKER) for _ in range(WORKERS)]
+
+    def await_progress():
+        before = client.get("count", 0)
+        eventually(lambda: client.get("count", 0) >= before + WORKERS)
+
+    for _ in range(3):
+        await_progress()
+        kill_leader(cluster, client)
+
+    sleeper = start(sys.executable, "-c", SLEEPER)
+    assert sleeper.stdout.readline() == "holds\n"
+    sleeper.send_signal(signal.SIGSTOP)
+    await_progress()
+    sleeper.send_signal(signal.SIGCONT)
+    assert sleeper.communicate("\n", PATIENCE)[0] == "refused\n"
+
+    client.put("stop", True)
+    counts = [int(worker.communicate(timeout=PATIENCE)[0]) for worker in workers]
+    assert client.get("count") == sum(counts) >= WORKERS * ROUNDS
+
+
+def test_a_lock_outlives_its_ttl_and_warns_before_it_ends(cluster, client):
+    with pytest.raises(bellwether.LockLostError), bellwether.Client(timeout=2) as own, own.lock("a", ttl=3) as lock:
+        with pytest.raises(bellwether.LockTimeoutError), client.lock("a", wait=4):
+            pytest.fail("two holders")
+        lock.check()
+
+        for node in (1, 2, 3):
+            cluster.cli("node", "pause", f"node-{node}")
+        assert lock.wait_lost(PATIENCE) and lock.time_left > 0
+
+
+def test_a_holder_learns_that_its_lock_was_taken_away(client):
+    with pytest.raises(bellwether.LockLostError), client.lock("a") as first:
+        client.delete_prefix("locks/a/")
+        with client.lock("a", wait=0) as second:
+            assert second.token > first.token
+            first.put("written", True)
+    assert client.list() == {}
+
+
+def test_python_go_and_the_command_line_elect_one_leader(cluster, client, start, tmp_path):
+    python = """
+import bellwether, sys
+with bellwether.Client() as client, client.elect("boss", "python"):
+    print(flush=True)
+    sys.stdin.read()
+"""
+    go = f"""
+client, err := clientv3.NewFromURL("{cluster.endpoints[1]}")
+session, err := concurrency.NewSession(client)
+err = concurrency.NewElection(session, "elections/boss").Campaign(ctx, `"go"`)
+fmt.Println()
+fmt.Scanln()
+err = session.Close()
+"""
+    candidates = {
+        "go": start(build_go(tmp_path, go)),
+        "python": start(sys.executable, "-c", python),
+        "cli": start(os.environ["BELLWETHER"], "elect", "boss", "--value", "cli", "--", "sh", "-c", "echo; cat"),
+    }
+    eventually(lambda: len(client.list("elections/boss/")) == 3)
+
+    def announced():
+        return [name for name, process in candidates.items() if select.select([process.stdout], [], [], 0)[0]]
+
+    while candidates:
+        eventually(announced)
+        # A second leader would announce itself in this time.
+        time.sleep(0.5)
+        [name] = announced()
+        assert client.leader("boss").value in (name, name.encode())
+        leader = candidates.pop(name)
+        leader.communicate(timeout=PATIENCE)
+        assert leader.returncode == 0
+    assert client.leader("boss") is None

@@ -1,0 +1,51 @@
+"""Watches and views miss nothing."""
+
+from itertools import islice
+
+import bellwether
+import httpx
+import pytest
+from bellwether import Op
+from support import eventually, kill_leader
+
+
+def test_a_watch_and_a_view_go_on_through_failovers(cluster, client):
+    client.put("c/gone", 0)
+    changes, seen = client.watch("c/n"), []
+    view = client.view("c/", on_change=lambda view: seen.append(view.snapshot()))
+    for number in range(3):
+        client.txn(then=[Op.put("c/n", number), Op.put("c/twin", number), Op.delete("c/gone")])
+        kill_leader(cluster, client)
+        assert next(changes).value == number
+    client.delete("c/n")
+    assert next(changes).deleted
+
+    eventually(lambda: view == {"twin": 2})
+    assert seen and all(state.get("n", 2) == state["twin"] for state in seen)
+
+
+def test_a_watch_after_a_listing_is_complete_or_says_so(cluster, client):
+    after = client.list().revision
+    revisions = [client.put("a", number) for number in range(3)]
+    assert [change.revision for change in islice(client.watch(after=after), 3)] == revisions
+
+    compaction = {"revision": revisions[-1], "physical": True}
+    httpx.post(f"{cluster.endpoints[0]}/v3/kv/compaction", json=compaction, trust_env=False).raise_for_status()
+    with pytest.raises(bellwether.CompactedError):
+        next(client.watch(after=after))
+
+
+def test_a_view_keeps_its_values_during_an_outage(cluster):
+    with bellwether.Client(timeout=2) as client:
+        client.put("c/a", 1)
+        view = client.view("c/")
+        for node in (1, 2, 3):
+            cluster.cli("node", "kill", f"node-{node}")
+        eventually(lambda: view.error)
+        assert view == {"a": 1}
+
+        for node in (1, 2, 3):
+            cluster.cli("node", "start", f"node-{node}")
+        eventually(lambda: view.error is None)
+        client.put("c/a", 2)
+        eventually(lambda: view == {"a": 2})
