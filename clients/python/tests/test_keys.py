@@ -1,11 +1,13 @@
 """Keys, and what a caller learns when a request fails."""
 
 import asyncio
+import multiprocessing
 import time
 
 import bellwether
 import pytest
 from bellwether import Client, Compare, Op
+from bellwether.testing import Cluster
 from support import LossyProxy, kill_leader, leader_of
 
 VALUES = [None, True, 2**70, 1.5, "", "é \n", {"value": 1}, [{"a": None}], b"\xff\x00", b"plain", b""]
@@ -108,3 +110,21 @@ def test_tasks_share_a_client_and_a_lock(cluster):
 def test_a_wrong_endpoint_is_named(endpoints):
     with pytest.raises(ValueError, match="endpoint"):
         Client(endpoints)
+
+
+def test_it_does_not_fail_over_to_a_stranger(cluster):
+    with Cluster("--nodes=1") as stranger, Client(cluster.endpoints + stranger.endpoints) as client:
+        client.put("a", 1)
+        cluster.cli("node", "kill", leader_of(cluster))
+        assert client.get("a") == 1
+
+
+def test_a_forked_process_is_told_to_make_its_own_client(client):
+    def use():
+        with pytest.raises(bellwether.Error, match="fork"):
+            client.get("a")
+
+    child = multiprocessing.get_context("fork").Process(target=use)
+    child.start()
+    child.join()
+    assert child.exitcode == 0

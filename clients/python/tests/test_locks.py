@@ -5,10 +5,11 @@ import select
 import signal
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import bellwether
 import pytest
-from support import PATIENCE, build_go, eventually, kill_leader
+from support import PATIENCE, LossyProxy, build_go, eventually, kill_leader
 
 WORKERS, ROUNDS = 20, 10
 
@@ -119,3 +120,23 @@ err = session.Close()
         leader.communicate(timeout=PATIENCE)
         assert leader.returncode == 0
     assert client.leader("boss") is None
+
+
+def test_each_call_of_a_decorated_function_takes_the_lock(client):
+    @client.lock("count")
+    def count(_):
+        before = client.get("count", 0)
+        time.sleep(0.1)
+        client.put("count", before + 1)
+
+    with ThreadPoolExecutor(3) as threads:
+        list(threads.map(count, range(3)))
+    assert client.get("count") == 3
+
+
+def test_a_lost_response_does_not_fail_a_waiter_in_a_long_queue(cluster, client):
+    client.txn(then=[bellwether.Op.put(f"locks/a/{number}", "x" * 100) for number in range(100)])
+    proxy = LossyProxy(cluster.endpoints[0], b"/v1/txn", losses=1)
+    with bellwether.Client(proxy.endpoint) as far, pytest.raises(bellwether.LockTimeoutError), far.lock("a", wait=2):
+        pytest.fail("it has jumped the queue")
+    assert proxy.losses == 0

@@ -1,5 +1,6 @@
 """Watches and views miss nothing."""
 
+import asyncio
 from itertools import islice
 
 import bellwether
@@ -49,3 +50,23 @@ def test_a_view_keeps_its_values_during_an_outage(cluster):
         eventually(lambda: view.error is None)
         client.put("c/a", 2)
         eventually(lambda: view == {"a": 2})
+
+
+def test_a_view_reports_a_value_that_python_cannot_read_and_recovers(client):
+    view = client.view("c/")
+    client.put("c/huge", b"1" * 5000)
+    eventually(lambda: view.error)
+    client.put("c/huge", 1)
+    eventually(lambda: view == {"huge": 1} and view.error is None)
+
+
+def test_a_watch_goes_on_after_a_timeout(cluster):
+    async def main():
+        async with bellwether.AsyncClient() as client:
+            changes = await client.watch()
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(changes), 0.1)
+            await client.put("a", 1)
+            assert (await anext(changes)).value == 1
+
+    asyncio.run(main())

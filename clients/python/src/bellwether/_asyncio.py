@@ -22,7 +22,7 @@ class _Driver:
     def __init__(self, options: _settings.HttpOptions) -> None:
         self._http = httpx.AsyncClient(**options)
         # The event loop keeps only weak references to its tasks.
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
 
     async def run(self, steps: Steps[T]) -> T:
         result: Any = None
@@ -34,16 +34,21 @@ class _Driver:
                 return value
 
             if isinstance(step, Sleep):
-                result = await asyncio.sleep(step.seconds)
+                await asyncio.sleep(step.seconds)
+                result = None
             elif isinstance(step, Start):
-                result = asyncio.create_task(self.run(step.steps))
-                self._tasks.add(result)
-                result.add_done_callback(self._tasks.discard)
+                result = self.start(step.steps)
             else:
                 try:
                     result = await self._http.send(step)
                 except httpx.RequestError as error:
                     result = error
+
+    def start(self, steps: Steps[T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(self.run(steps))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     async def close(self) -> None:
         for task in self._tasks:
@@ -67,6 +72,16 @@ def _method(
         return await self._driver.run(operation(self._core, *args, **kwargs))
 
     return method
+
+
+class _Watch(AsyncIterator[Change]):
+    """Unlike a generator, it can go on after a timeout has cancelled a wait."""
+
+    def __init__(self, driver: _Driver, cursor: _watch.Cursor) -> None:
+        self._driver, self._cursor = driver, cursor
+
+    async def __anext__(self) -> Change:
+        return await self._driver.run(self._cursor.next())
 
 
 class AsyncLock(_locks.LockState):
@@ -122,30 +137,28 @@ class AsyncClient:
 
     async def watch(self, prefix: str = "", *, after: int | None = None) -> AsyncIterator[Change]:
         """See `Client.watch`. The watch begins when this is awaited: `async for change in await client.watch()`."""
-        cursor = await self._driver.run(_watch.begin(self._core, prefix, after))
-
-        async def changes() -> AsyncIterator[Change]:
-            while True:
-                for change in await self._driver.run(cursor.next()):
-                    yield change
-
-        return changes()
+        return _Watch(self._driver, await self._driver.run(_watch.begin(self._core, prefix, after)))
 
     def lock(self, name: str, *, ttl: float = 30, wait: float | None = None) -> AbstractAsyncContextManager[AsyncLock]:
         """See `Client.lock`."""
-        return self._hold(_locks.Contender(self._core, "locks", name, b"", ttl, wait))
+        return self._hold("locks", name, b"", ttl, wait)
 
     def elect(
         self, name: str, value: object, *, ttl: float = 30, wait: float | None = None
     ) -> AbstractAsyncContextManager[AsyncLock]:
         """See `Client.elect`."""
-        return self._hold(_locks.Contender(self._core, "elections", name, value, ttl, wait))
+        return self._hold("elections", name, value, ttl, wait)
 
     @asynccontextmanager
-    async def _hold(self, contender: _locks.Contender) -> AsyncIterator[AsyncLock]:
+    async def _hold(
+        self, kind: str, name: str, value: object, ttl: float, wait: float | None
+    ) -> AsyncIterator[AsyncLock]:
+        # A decorator runs this again for each call, and each must have its own place in the queue.
+        contender = _locks.Contender(self._core, kind, name, value, ttl, wait)
         try:
             yield AsyncLock(self._driver, await self._driver.run(contender.acquire()))
         finally:
-            loss = await self._driver.run(contender.release())
+            # A cancel scope of anyio cancels every await, which must not keep the lock.
+            loss = await asyncio.shield(self._driver.start(contender.release()))
         if loss:
             raise loss

@@ -1,6 +1,7 @@
 """Carries out the steps of operations with blocking calls, and those in the background on threads."""
 
 import functools
+import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -9,6 +10,7 @@ from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar
 import httpx
 
 from . import _keys, _locks, _settings, _watch
+from ._errors import Error
 from ._session import Session
 from ._settings import File
 from ._steps import Sleep, Start, Steps, T
@@ -18,7 +20,7 @@ P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
 
 
-class _StoppedError(RuntimeError):
+class _StoppedError(Error):
     pass
 
 
@@ -32,9 +34,14 @@ class _Driver:
     def __init__(self, options: _settings.HttpOptions) -> None:
         self._http = httpx.Client(**options)
         self._closed = _Task()
+        self._process = os.getpid()
         self._tasks: set[_Task] = set()
 
     def run(self, steps: Steps[T], task: _Task | None = None) -> T:
+        if os.getpid() != self._process:
+            # Both processes would read from the same connections, and get each other's responses.
+            raise Error("this client belongs to the process before the fork; create a new one")
+
         task = task or self._closed
         result: Any = None
         while not task.is_set() and not self._closed.is_set():
@@ -90,6 +97,18 @@ def _method(operation: Callable[Concatenate[Core_co, P], Steps[T]]) -> Callable[
         return self._driver.run(operation(self._core, *args, **kwargs))
 
     return method
+
+
+class _Watch(Iterator[Change]):
+    """Unlike a generator, it can go on after an exception. It ends when the client is closed."""
+
+    def __init__(self, driver: _Driver, cursor: _watch.Cursor) -> None:
+        self._driver, self._cursor = driver, cursor
+
+    def __next__(self) -> Change:
+        with suppress(_StoppedError):
+            return self._driver.run(self._cursor.next())
+        raise StopIteration
 
 
 class Lock(_locks.LockState):
@@ -152,14 +171,7 @@ class Client:
 
         It waits through outages, and raises `CompactedError` if changes were missed.
         """
-        cursor = self._driver.run(_watch.begin(self._core, prefix, after))
-
-        def changes() -> Iterator[Change]:
-            with suppress(_StoppedError):
-                while True:
-                    yield from self._driver.run(cursor.next())
-
-        return changes()
+        return _Watch(self._driver, self._driver.run(_watch.begin(self._core, prefix, after)))
 
     def lock(self, name: str, *, ttl: float = 30, wait: float | None = None) -> AbstractContextManager[Lock]:
         """Holds a lock during a `with` block, and renews it in the background.
@@ -167,16 +179,18 @@ class Client:
         If this process dies, the lock is free after `ttl` seconds. `LockTimeoutError` is raised if another client holds
         it for longer than `wait`, and `LockLostError` at the end of the block if it may have been lost.
         """
-        return self._hold(_locks.Contender(self._core, "locks", name, b"", ttl, wait))
+        return self._hold("locks", name, b"", ttl, wait)
 
     def elect(
         self, name: str, value: object, *, ttl: float = 30, wait: float | None = None
     ) -> AbstractContextManager[Lock]:
         """Like `lock`, but for the leadership of an election. `leader` returns the `value` to other clients."""
-        return self._hold(_locks.Contender(self._core, "elections", name, value, ttl, wait))
+        return self._hold("elections", name, value, ttl, wait)
 
     @contextmanager
-    def _hold(self, contender: _locks.Contender) -> Iterator[Lock]:
+    def _hold(self, kind: str, name: str, value: object, ttl: float, wait: float | None) -> Iterator[Lock]:
+        # A decorator runs this again for each call, and each must have its own place in the queue.
+        contender = _locks.Contender(self._core, kind, name, value, ttl, wait)
         try:
             yield Lock(self._driver, self._driver.run(contender.acquire()))
         finally:

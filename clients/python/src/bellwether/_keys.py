@@ -6,7 +6,7 @@ from typing import Any
 import httpx
 
 from ._errors import RefusedError
-from ._session import Call, Session
+from ._session import Call, Session, parse
 from ._steps import Steps
 from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, value_of
 
@@ -33,7 +33,7 @@ def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | N
     response = yield from _unless_missing(session, Call("GET", f"/key/{segment(key)}", _consistency(stale)))
     if response is None:
         return None
-    row = response.json()
+    row = parse(response)
     return Entry(value_of(row), row["revision"], row["createRevision"], row["version"])
 
 
@@ -44,13 +44,14 @@ def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Ste
 
 def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str]]:
     """Also returns the id of the cluster to which the revision belongs."""
-    listing, headers = Listing(), {}
+    listing = Listing()
+    headers: dict[str, str] = {}
     place: Json = _consistency(stale)
     while True:
         response = yield from session.call(
             Call("GET", "/v1/keys", {"prefix": prefix, "limit": PAGE_ROWS, **place}, headers=headers)
         )
-        page, headers = response.json(), {CLUSTER: response.headers[CLUSTER]}
+        page, headers = parse(response), {CLUSTER: response.headers[CLUSTER]}
         listing.revision = listing.revision or page["revision"]
         listing.update((key_of(row), value_of(row)) for row in page["keys"])
         if not page["more"]:
@@ -74,7 +75,7 @@ def put(
     params = {"ack": "quorum"} if ttl is None else {"ack": "quorum", "ttl": f"{ttl * 1000:.0f}ms"}
     headers = {"Content-Type": kind, **_condition(if_revision)}
     response = yield from session.call(Call("PUT", f"/key/{segment(key)}", params, body, headers, "once"))
-    return int(response.json()["revision"])
+    return int(parse(response)["revision"])
 
 
 def delete(session: Session, key: str, *, if_revision: int | None = None) -> Steps[bool]:
@@ -86,13 +87,13 @@ def delete(session: Session, key: str, *, if_revision: int | None = None) -> Ste
 def delete_prefix(session: Session, prefix: str) -> Steps[int]:
     """Atomically deletes all keys with this prefix, which must not be empty, and returns their number."""
     response = yield from session.call(Call("DELETE", "/v1/keys", {"prefix": prefix}, effect="once"))
-    return int(response.json()["deleted"])
+    return int(parse(response)["deleted"])
 
 
 def increment(session: Session, key: str, by: int = 1) -> Steps[int]:
     """Atomically adds to an integer, and returns the sum. A missing key counts as 0."""
     response = yield from session.call(Call("POST", f"/v1/increment/{segment(key)}", {"by": by}, effect="once"))
-    return int(response.json()["value"])
+    return int(parse(response)["value"])
 
 
 def txn(
@@ -102,11 +103,13 @@ def txn(
     return result_of((yield from raw_txn(session, when, then, otherwise)))
 
 
-def raw_txn(session: Session, when: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Steps[Json]:
+def raw_txn(
+    session: Session, when: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op], *, is_harmless: bool = False
+) -> Steps[Json]:
     parts: dict[str, Iterable[Compare | Op]] = {"if": when, "then": then, "else": otherwise}
     body = to_json({name: [it.fields for it in part] for name, part in parts.items()})
-    response = yield from session.call(Call("POST", "/v1/txn", body=body, effect="once"))
-    return dict(response.json())
+    response = yield from session.call(Call("POST", "/v1/txn", body=body, effect="harmless" if is_harmless else "once"))
+    return parse(response)
 
 
 def result_of(reply: Json) -> TxnResult:
@@ -116,7 +119,7 @@ def result_of(reply: Json) -> TxnResult:
 
 def leader(session: Session, name: str) -> Steps[Leader | None]:
     """Returns the leader of an election, or `None`."""
-    found = (yield from session.call(Call("GET", f"/v1/elections/{segment(name)}"))).json()
+    found = parse((yield from session.call(Call("GET", f"/v1/elections/{segment(name)}"))))
     return Leader(value_of(found), found["fencingToken"]) if found["led"] else None
 
 

@@ -99,7 +99,8 @@ class Place:
         """Joins the queue unless this place is in it. Returns a watch of the place before it, if there is one."""
         queue = Op({"getPrefix": self.key.rpartition("/")[0] + "/"})
         join = Op({"put": self.key, "lease": self.lease, **to_fields(value)})
-        reply = yield from raw_txn(self.session, [Compare.missing(self.key)], [join, queue], [queue])
+        # The condition makes a repetition harmless. With an idempotency key, a long queue would not fit the stored reply.
+        reply = yield from raw_txn(self.session, [Compare.missing(self.key)], [join, queue], [queue], is_harmless=True)
         if reply["results"][-1]["more"]:
             raise RefusedError("too many clients are waiting for this lock")
 

@@ -69,6 +69,7 @@ class Session:
         self._endpoints = settings.endpoints
         self._node: str | None = None
         self._leader: str | None = None
+        self._cluster: str | None = None
         # An upgraded cluster accepts idempotency keys only at the price of its rollback.
         self._has_keys = False
         self._found_at = 0.0
@@ -122,18 +123,24 @@ class Session:
             limit = min(STATUS_SECONDS, (deadline - now()) / 2)
             try:
                 response = yield from _send(node, "GET", "/status?limit=0", max(limit, GRACE_SECONDS))
-                answers.append((node, _status(node, response)))
+                status = _status(node, response)
             except (UnavailableError, _NoAnswerError) as error:
                 self._leave(node)
                 failures.append(str(error))
-            if answers and answers[-1][1]["role"] == "leader":
+                continue
+
+            answers.append((node, status))
+            self._cluster = self._cluster or status.get("clusterId")
+            if status["role"] == "leader" and status.get("clusterId") == self._cluster:
                 break
         if not answers:
             raise UnavailableError("; ".join(failures))
 
+        # A stranger among the endpoints has other keys and locks. Only a cluster that is gone may have been replaced.
+        answers = [it for it in answers if it[1].get("clusterId") == self._cluster] or answers
         node, status = max(answers, key=lambda it: (it[1]["role"] == "leader", bool(it[1].get("leaderId"))))
         self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
-        self._found_at = now()
+        self._cluster, self._found_at = status.get("clusterId") or self._cluster, now()
         return node
 
     def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[httpx.Response]:
@@ -179,11 +186,18 @@ def _send(
     raise UnavailableError(why) if isinstance(result, NOT_SENT) else _NoAnswerError(why)
 
 
+def parse(response: httpx.Response) -> Json:
+    try:
+        return dict(response.json())
+    except (ValueError, RecursionError) as error:
+        raise Error(f"Python cannot read a value in the response, but `get_bytes` can: {error}") from None
+
+
 def _fields(response: httpx.Response) -> Json:
     """A proxy's response need not be JSON."""
     try:
         fields = response.json()
-    except ValueError:
+    except (ValueError, RecursionError):
         return {}
     return fields if isinstance(fields, dict) else {}
 
@@ -215,6 +229,8 @@ def _log_in(node: str, login: Json, limit: float) -> Steps[str]:
 def _failure(node: str, response: httpx.Response) -> Error:
     fields, status = _fields(response), response.status_code
     message, code = _message(node, response), fields.get("code")
+    if code == "answer-not-kept":
+        return OutcomeUnknownError(message, code)
     # A proxy's 502 or 504 has no `outcome`, and says nothing about the write behind it.
     if fields.get("outcome") == "unknown" or (status >= 500 and fields.get("outcome") != "not_applied"):
         return _NoAnswerError(message, code)

@@ -9,8 +9,8 @@ from typing import Any, TypedDict
 
 import httpx
 
-# The nodes of `bellwether up`, and a single `bellwether serve`.
-DEFAULT_ENDPOINTS = "127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003,127.0.0.1:4000"
+# The nodes of `bellwether up`.
+DEFAULT_ENDPOINTS = "127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003"
 DEFAULT_PORT = 4000
 
 File = str | os.PathLike[str]

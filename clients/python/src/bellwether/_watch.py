@@ -4,13 +4,15 @@ A watch asks for the changes after the last revision that it has seen, so any no
 question is linearizable, so a node that is cut off refuses it instead of reporting that nothing has happened.
 """
 
+import inspect
 import logging
+from collections import deque
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any
 
 from ._errors import CompactedError, Error, UnavailableError
 from ._keys import CLUSTER, PAGE_ROWS, list_in_cluster
-from ._session import Call, Session
+from ._session import Call, Session, parse
 from ._steps import Sleep, Start, Steps, Task
 from ._values import Change, Json, key_of, value_of
 
@@ -26,6 +28,7 @@ class Cursor:
 
     def __init__(self, session: Session, keys: Json, revision: int, cluster: str | None = None) -> None:
         self._session, self._keys, self.revision, self._cluster = session, keys, revision, cluster
+        self._unread: deque[Change] = deque()
 
     def poll(self, wait: float = POLL_SECONDS) -> Steps[list[Change]]:
         """Returns the next whole revisions, or nothing after `wait`."""
@@ -33,26 +36,26 @@ class Cursor:
         headers = {CLUSTER: self._cluster} if self._cluster else {}
         response = yield from self._session.call(Call("GET", "/v1/changes", params, headers=headers, wait=wait))
 
-        page = response.json()
+        page = parse(response)
         assert page["next"] >= self.revision, "a watch never goes back"
         self.revision, self._cluster = page["next"], response.headers[CLUSTER]
         return [Change(key_of(it), value_of(it), it["type"] == "delete", it["revision"]) for it in page["changes"]]
 
-    def next(self) -> Steps[list[Change]]:
-        """Waits for changes, also through an outage."""
-        while True:
+    def next(self) -> Steps[Change]:
+        """Waits for a change, also through an outage. An interruption loses none."""
+        while not self._unread:
             try:
-                if changes := (yield from self.poll()):
-                    return changes
+                self._unread.extend((yield from self.poll()))
             except UnavailableError as error:
                 log.warning("the watch is waiting for the cluster: %s", error)
+        return self._unread.popleft()
 
 
 def begin(session: Session, prefix: str, after: int | None) -> Steps[Cursor]:
     # This read shows a missing permission at once, and tells the newest revision.
     params: Json = {"prefix": prefix, "limit": 1, "keys_only": "true", "consistency": "linearizable"}
     response = yield from session.call(Call("GET", "/v1/keys", params))
-    newest = response.json()["revision"]
+    newest = parse(response)["revision"]
     if after is not None and after > newest:
         raise CompactedError(f"the cluster is at revision {newest}, so {after} is from another one", "other-cluster")
     return Cursor(session, {"prefix": prefix}, newest if after is None else after, response.headers[CLUSTER])
@@ -129,6 +132,9 @@ class View(Mapping[str, Any]):
                 if self.error is None:
                     log.warning("the view of %r may be out of date: %s", self._prefix, error)
                 self.error = error
+                if not isinstance(error, UnavailableError):
+                    # The same changes would fail again, even after their key was repaired.
+                    cursor = None
                 yield Sleep(RETRY_SECONDS)
 
             if self._on_change and self._values is not before:
@@ -140,6 +146,8 @@ class View(Mapping[str, Any]):
 
 def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:
     """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each update."""
+    if inspect.iscoroutinefunction(on_change):
+        raise TypeError("on_change must not be async; let it start a task")
     result = View(session, prefix, on_change)
     cursor = yield from result._load()
     result._task = yield Start(result._follow(cursor))
