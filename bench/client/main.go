@@ -1,7 +1,8 @@
 // A load from etcd's own Go client with its default settings, for bench/compare.
 //
-// Each client sends a request, waits for the response, and sends the next one. The program prints one line when the
-// warm-up is over, so that the caller can read the servers' CPU time, and its result as JSON when the window closes.
+// Each client sends a request, waits for the response, and sends the next one. With -rate, requests instead arrive at
+// random times, whether or not earlier ones were answered. The program prints one line when the warm-up is over, so
+// that the caller can read the servers' CPU time, and its result as JSON when the window closes.
 package main
 
 import (
@@ -13,8 +14,11 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -28,6 +32,7 @@ var (
 	workload    = flag.String("workload", "put", "put, swap, get or range")
 	clients     = flag.Int("clients", 64, "concurrent clients")
 	connections = flag.Int("connections", 64, "connections that they share, to the nodes in turn")
+	rate        = flag.Float64("rate", 0, "requests per second of all clients together; 0 means as fast as they can")
 	keys        = flag.Int("keys", 100_000, "keys in the store, named as bellwether-load names them")
 	valueBytes  = flag.Int("value-bytes", 256, "size of the written values")
 	warmup      = flag.Duration("warmup", time.Second, "time before the measurement")
@@ -90,6 +95,19 @@ func read(ctx context.Context, kv clientv3.KV, rows int, key string, options ...
 	return err
 }
 
+// arrive calls `start` with the scheduled times of a Poisson process, and never returns.
+func arrive(start func(due time.Time)) {
+	for due := time.Now(); ; {
+		due = due.Add(time.Duration(rand.ExpFloat64() / *rate * float64(time.Second)))
+		// Go's own timers can be a millisecond late, which would count as latency.
+		for left := time.Until(due); left > 0; left = time.Until(due) {
+			pause := syscall.NsecToTimespec(int64(left))
+			_ = syscall.Nanosleep(&pause, nil)
+		}
+		start(due)
+	}
+}
+
 func main() {
 	flag.Parse()
 	nodes := strings.Split(*endpoints, ",")
@@ -102,29 +120,56 @@ func main() {
 		}
 	}
 
-	var done, failed atomic.Int64
+	var failed atomic.Int64
 	var firstError atomic.Value
-	for client := range *clients {
-		send := request(context.Background(), pool[client%len(pool)], client)
-		go func() {
-			for {
-				if err := send(); err != nil {
-					failed.Add(1)
-					firstError.CompareAndSwap(nil, err.Error())
-				} else {
-					done.Add(1)
+	var lock sync.Mutex
+	var latencies []time.Duration
+	timed := func(send func() error, due time.Time) {
+		if err := send(); err != nil {
+			failed.Add(1)
+			firstError.CompareAndSwap(nil, err.Error())
+			return
+		}
+		lock.Lock()
+		latencies = append(latencies, time.Since(due))
+		lock.Unlock()
+	}
+
+	senders := make([]func() error, *clients)
+	for client := range senders {
+		senders[client] = request(context.Background(), pool[client%len(pool)], client)
+	}
+	if *rate > 0 {
+		go arrive(func(due time.Time) { go timed(senders[rand.IntN(len(senders))], due) })
+	} else {
+		for _, send := range senders {
+			go func() {
+				for {
+					timed(send, time.Now())
 				}
-			}
-		}()
+			}()
+		}
 	}
 
 	time.Sleep(*warmup)
-	began, doneBefore := time.Now(), done.Load()
+	lock.Lock()
+	latencies = latencies[:0]
+	lock.Unlock()
+	began := time.Now()
 	fmt.Println("measuring")
 	time.Sleep(*window)
+
+	lock.Lock()
+	seconds := time.Since(began).Seconds()
+	if len(latencies) == 0 {
+		log.Fatalf("no request succeeded: %v", firstError.Load())
+	}
+	slices.Sort(latencies)
 	result := map[string]any{
-		"seconds":     time.Since(began).Seconds(),
-		"requests":    done.Load() - doneBefore,
+		"seconds":     seconds,
+		"requests":    len(latencies),
+		"median_us":   latencies[len(latencies)/2].Microseconds(),
+		"p99_us":      latencies[len(latencies)*99/100].Microseconds(),
 		"errors":      failed.Load(),
 		"first_error": firstError.Load(),
 	}

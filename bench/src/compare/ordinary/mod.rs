@@ -1,4 +1,4 @@
-//! The main comparison: throughput and CPU time per request with etcd's own Go client (`bench/client`).
+//! The main comparison: latency, throughput and CPU time per request with etcd's own Go client (`bench/client`).
 //!
 //! A round starts a cluster of every system, and runs each workload on all of them before the next workload. The
 //! speed of a shared machine drifts within minutes, so ratios are taken within a round, and each round begins with
@@ -35,17 +35,30 @@ struct Workload {
     clients: usize,
     connections: usize,
     value_bytes: usize,
+    /// Requests per second that arrive at random. With 0, each client sends its next request after a response.
+    rate: u32,
 }
 
 const fn workload(title: &'static str, request: &'static str, clients: usize) -> Workload {
-    Workload { title, request, clients, connections: clients, value_bytes: VALUE_BYTES }
+    Workload { title, request, clients, connections: clients, value_bytes: VALUE_BYTES, rate: 0 }
+}
+
+const fn at_rate(title: &'static str, request: &'static str, rate: u32) -> Workload {
+    Workload { rate, ..workload(title, request, CLIENTS) }
 }
 
 /// Reads come first, because afterwards the faster system has more data.
-const WORKLOADS: [Workload; 8] = [
+const WORKLOADS: [Workload; 15] = [
+    at_rate("linearizable get, 1,500 per second", "get", 1500),
+    workload("linearizable get, 1 client", "get", 1),
     workload("linearizable get, 64 clients", "get", CLIENTS),
     workload("range of 1,000 rows, 16 clients", "range", 16),
+    at_rate("put, 200 per second", "put", 200),
+    at_rate("put, 600 per second", "put", 600),
+    at_rate("put, 1,500 per second", "put", 1500),
+    at_rate("put, 2,500 per second", "put", 2500),
     workload("put, 1 client", "put", 1),
+    workload("put, 8 clients", "put", 8),
     workload("put, 64 clients", "put", CLIENTS),
     Workload { connections: FEW_CONNECTIONS, ..workload("put, 64 clients on 3 connections", "put", CLIENTS) },
     workload("compare-and-swap, 64 clients", "swap", CLIENTS),
@@ -76,6 +89,7 @@ impl Plan {
 pub struct Ordinary {
     plan: Plan,
     machine: Machine,
+    version: String,
     etcd_version: String,
     workloads: Vec<Workload>,
     /// This version comes first, and etcd last.
@@ -101,6 +115,8 @@ struct Measured {
     per_second: f64,
     /// The CPU time of all nodes for one request.
     cpu_us: f64,
+    median_us: f64,
+    p99_us: f64,
 }
 
 pub async fn run(compare: &Compare) -> Result<Ordinary> {
@@ -123,7 +139,9 @@ pub async fn run(compare: &Compare) -> Result<Ordinary> {
         measure_round(&mut sides, &workloads, client, &plan).await?;
     }
     let etcd_version = etcd_version(&compare.etcd)?;
-    Ok(Ordinary { plan, machine: Machine::here(), etcd_version, workloads, systems: results })
+    let version = Command::new(&compare.bellwether).arg("--version").output()?.stdout;
+    let version = String::from_utf8(version)?.trim().to_owned();
+    Ok(Ordinary { plan, machine: Machine::here(), version, etcd_version, workloads, systems: results })
 }
 
 async fn measure_round(
@@ -152,7 +170,8 @@ async fn measure_round(
             sleep(REST).await;
             let title = format!("{name}: {}", workload.title);
             let measured = measure(cluster, workload, client, plan).await.context(title.clone())?;
-            eprintln!("{title}: {:.0}/s, {:.0} µs", measured.per_second, measured.cpu_us);
+            let Measured { per_second, cpu_us, median_us, .. } = measured;
+            eprintln!("{title}: {per_second:.0}/s, median {median_us} µs, {cpu_us:.0} µs of CPU time");
             round.loads.push(measured);
             cluster.check()?;
         }
@@ -165,6 +184,8 @@ async fn measure_round(
 struct Counted {
     seconds: f64,
     requests: f64,
+    median_us: f64,
+    p99_us: f64,
     errors: u64,
     first_error: Option<String>,
 }
@@ -175,13 +196,14 @@ async fn measure(cluster: &Cluster, workload: &Workload, client: &Path, plan: &P
     let leader = EtcdTarget::new(&urls, None)?.leader().await?;
     urls.rotate_left(leader);
 
-    let Workload { request, clients, connections, value_bytes, .. } = workload;
+    let Workload { request, clients, connections, value_bytes, rate, .. } = workload;
     let arguments = [
         format!("-endpoints={}", urls.join(",")),
         format!("-workload={request}"),
         format!("-clients={clients}"),
         format!("-connections={connections}"),
         format!("-value-bytes={value_bytes}"),
+        format!("-rate={rate}"),
         format!("-keys={}", plan.keys),
         format!("-warmup={:?}", plan.warmup),
         format!("-window={:?}", plan.window),
@@ -195,7 +217,12 @@ async fn measure(cluster: &Cluster, workload: &Workload, client: &Path, plan: &P
     let cpu = CpuTime::of(&cluster.pids())?.since(&before);
     child.wait()?;
 
-    let Counted { seconds, requests, errors, first_error } = serde_json::from_str(&last)?;
+    let Counted { seconds, requests, median_us, p99_us, errors, first_error } = serde_json::from_str(&last)?;
     ensure!(errors == 0, "{errors} errors, such as: {}", first_error.unwrap_or_default());
-    Ok(Measured { per_second: requests / seconds, cpu_us: cpu.as_secs_f64() * 1e6 / requests })
+    Ok(Measured {
+        per_second: requests / seconds,
+        cpu_us: cpu.as_secs_f64() * 1e6 / requests,
+        median_us,
+        p99_us,
+    })
 }
