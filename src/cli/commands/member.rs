@@ -145,11 +145,9 @@ fn how_to_start(url: &str, member: &str) -> String {
     let port = url.parse::<http::Uri>().ok().and_then(|url| url.port_u16());
     command.extend(port.map(|port| format!(" --port {port}")));
     if url.starts_with("https:") {
-        let file = |flag: &str, variable: &str| format!(r#" --{flag} "${{{variable}:?}}""#);
-        command += &(file("cert-file", "CERT") + &file("key-file", "KEY"));
-        let needs = "Set CERT and KEY to the files of a certificate for that host, and give it the other \
-                     members' CLUSTER_SECRET_FILE or PEER_TRUSTED_CA_FILE";
-        return format!("{needs}. Start it there with: {command}");
+        let needs = "Set CONFIG to a settings file with the members' secret and CAs, and with the new node's own \
+                     NODE_ID and certificates";
+        return format!(r#"{needs}. Start it there with: {command} --config "${{CONFIG:?}}""#);
     }
     format!("Start it there with: {command}")
 }

@@ -57,8 +57,10 @@ async fn the_printed_command_starts_a_new_member_with_tls() {
     let (_, command) = told.trim().split_once("Start it there with: ").expect("a command");
 
     let script = format!(
-        "cluster=bellwether-data/cluster; export BELLWETHER_CLUSTER_SECRET_FILE=$cluster/secret
-        CERT=$cluster/tls/node-3.crt KEY=$cluster/tls/node-3.key; {command} & trap 'kill $!' EXIT
+        "cluster=$PWD/bellwether-data/cluster; tls=$cluster/tls; bellwether certs $tls --node new
+        printf '%s = \"%s\"\\n' node_id new cluster_secret_file $cluster/secret peer_trusted_ca_file $tls/peer-ca.crt \
+            cert_file $tls/new.crt key_file $tls/new.key peer_cert_file $tls/new.peer.crt peer_key_file $tls/new.peer.key > new.toml
+        CONFIG=new.toml; timeout 60 {command} & trap 'kill $!' EXIT
         until bellwether member list | grep -q 'yes.*:{port}'; do kill -0 $! || exit 1; sleep 0.1; done"
     );
     up.run(&script).expect("the new member votes");
