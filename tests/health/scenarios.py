@@ -13,7 +13,7 @@ import tempfile
 import time
 
 from hosts import run
-from nodes import Nodes, wait_for
+from nodes import PROGRAM, Nodes, wait_for
 
 PROMISED_SECONDS = 15
 ANY = None
@@ -196,6 +196,21 @@ def quiet_after_rolling_restarts(nodes, leader, *_):
     return leader, None, []
 
 
+def paste(nodes, asked, finding):
+    """Runs the advice if it is a command of ours that ends by itself. Returns what was wrong, or None."""
+    command = finding["command"]
+    if not command.startswith("bellwether ") or "--watch" in command or " top" in command:
+        return None
+    done = subprocess.run(
+        ["sh", "-c", f'"$0" {command.removeprefix("bellwether ")}', PROGRAM], capture_output=True, check=False
+    )
+    if done.returncode:
+        return {"its advice fails": command, "with": done.stderr}
+    if finding["cause"] == "alarm":
+        wait_for(lambda: nodes.ask(asked, "PUT", "/key/a?forward=true", "1")[0] == 200)
+    return None
+
+
 def play(name, library):
     """Returns what was wrong, or None."""
     inject, round_trips_ms = SCENARIOS[name]
@@ -209,8 +224,10 @@ def play(name, library):
             if cause is None and findings != []:
                 return findings or "no report"
             first = (findings or [None])[0]
+            if first and names is not ANY and not set(first["nodes"]) <= set(names):
+                return {"blames a sound node": first}
             if first and first["cause"] == cause and names in (ANY, sorted(first["nodes"])):
-                return None
+                return paste(nodes, asked, first)
             time.sleep(0.5)
         return cause and (findings or "no findings")
 

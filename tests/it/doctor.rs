@@ -439,6 +439,14 @@ async fn a_login_is_needed_and_works_without_a_quorum() {
     let flags = [&ca, "--user=alice", &format!("--password-file={}", password.display())];
     others(leader).into_iter().for_each(|follower| cluster.kill9(follower));
     finds_with(&cluster, &flags, "serious", "no-quorum", &others(leader)).await;
+
+    // Even without a login, `status` leaves no dead member out.
+    let status = told(&bellwether(&["status", &ca, "--endpoint", &cluster.url(leader)]));
+    for dead in others(leader) {
+        let is_its_row =
+            |line: &str| line.contains(&cluster.url(dead)) || line.starts_with(cluster.name(dead));
+        assert!(status.lines().any(is_its_row), "{status}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,7 +14,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use crate::support::{Certs, Cluster, PATIENCE, PATIENT, Raw, Request, Session, alone, eventually};
+use crate::support::{
+    Certs, Cluster, PATIENCE, PATIENT, Raw, Request, Session, alone, bellwether, eventually,
+};
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.
 const PROTOCOLS: [&str; 2] = ["http/1.1", "h2"];
@@ -39,6 +41,29 @@ async fn a_cluster_that_speaks_tls_does_what_every_cluster_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_an_expired_certificate_through_any_node() {
+    let certs = Certs::make();
+    make(&certs, "node-2", Some("ca"), |terms| {
+        terms.subject_alt_names = vec![rcgen::SanType::IpAddress([127, 0, 0, 1].into())];
+        terms.not_after = date_time_ymd(2020, 1, 1);
+    });
+    let ca = format!("--cacert={}", certs.path("ca.crt").display());
+    let cluster = Cluster::new(3, &[]).with_tls(certs, None);
+    (0..3).for_each(|node| cluster.spawn(node));
+
+    for node in [0, 1] {
+        eventually(PATIENCE, || async {
+            let output = bellwether(&["doctor", "--output=json", &ca, "--endpoint", &cluster.url(node)]);
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let first = &report["findings"][0];
+            let is_named = first["title"].as_str().is_some_and(|title| title.ends_with("has expired."));
+            is_named.then_some(()).ok_or(format!("{output:?}"))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn who_speaks_the_wrong_language_is_told_so() {
     let secure = Cluster::new(1, &[]).with_tls(Certs::make(), None);
     secure.start_all().await;
@@ -56,7 +81,7 @@ async fn who_speaks_the_wrong_language_is_told_so() {
     let endpoint = format!("https://127.0.0.1:{}", plain.port(0));
     for command in [&["get", "a"][..], &["put", "a", "1"], &["status"], &["member", "list"]] {
         let flags = ["--endpoint", &endpoint, "--insecure-skip-tls-verify"];
-        let said = crate::support::told(&crate::support::bellwether(&[command, &flags].concat()));
+        let said = crate::support::told(&bellwether(&[command, &flags].concat()));
         assert!(said.contains("hint: the node does not use TLS"), "{command:?}: {said}");
     }
 }
