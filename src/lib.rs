@@ -64,7 +64,7 @@ pub mod node {
         Alarm, BackupFile, Caller, CreatedWatch, Delivery, ENGINE_LOG_TARGET, Ended, Exit, HashCheck,
         Leadership, LogFormats, MemberStatus, Node, RefusedWatch, RelayError, RelayHandler, RelayedBody,
         Restored, SLOW_LOG_TARGET, Session, Status, Subject, Survivor, WRITES_LOG_TARGET, WatchSpec, config,
-        found_with, has_node, session, still_opening, takeover, testing, watch,
+        found_with, has_node, session, still_opening, takeover,
     };
 }
 
