@@ -5,7 +5,9 @@
 //! waits and makes a batch of it. While that batch is being written, the next writes arrive and
 //! form the next batch. So batches grow with the load.
 //!
-//! Example: a single client gets a batch for each write and waits for nobody. With 64 clients,
+//! A batch never waits for writes that may not come.
+//!
+//! Example: a single client gets a batch for each write. With 64 clients,
 //! about 64 writes arrive while a batch is being written, and all of them share the next one.
 //!
 //! On the leader a batch becomes one log entry. On another member the batch travels to the leader
@@ -34,16 +36,6 @@ const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// for the answer makes batches as large as the load allows: at 64 clients a write takes a fifth
 /// less CPU time than with four batches at once. The limit matters on a slow network or disk.
 const MAX_GATHER: Duration = Duration::from_millis(3);
-/// How long a batch waits for clients that write one after the other. These clients send their next
-/// write just after they were answered. Without the wait, their writes would always just miss a
-/// batch: batches would stay small, and each client would wait for two of them. With 2 to 64
-/// clients, the wait brings at least a quarter more writes a second, and each takes a quarter less
-/// CPU time.
-const MAX_LINGER: Duration = Duration::from_millis(1);
-/// A batch with this many commands does not wait for more. With more clients than this, half of
-/// them are served while the other half sends its next writes. With 256 clients that brings 5 %
-/// more writes a second.
-const LINGER_UPTO: usize = 100;
 /// The most batches that are being written at the same time, when answers take longer than
 /// [`MAX_GATHER`]. They last for a round trip of 380 ms.
 const MAX_INFLIGHT_BATCHES: usize = 128;
@@ -132,7 +124,6 @@ pub fn by_kind(batch: Vec<Queued>) -> impl Iterator<Item = Vec<Queued>> {
 /// The sending end of the queue, for all threads.
 pub struct WriteQueue {
     queue: mpsc::UnboundedSender<Queued>,
-    waiting: Arc<Semaphore>,
     /// One permit for each batch that may be written at the same time.
     batches: Arc<Semaphore>,
     load: Arc<Load>,
@@ -143,17 +134,10 @@ impl WriteQueue {
     /// `max_bytes`.
     pub fn new(max_bytes: usize) -> (Self, Gatherer) {
         let (queue, queued) = mpsc::unbounded_channel();
-        let waiting = Arc::new(Semaphore::new(0));
-        let gatherer = Gatherer {
-            queue: queued,
-            waiting: waiting.clone(),
-            held: None,
-            expected: 0,
-            linger: Timer::default(),
-        };
+        let gatherer = Gatherer { queue: queued, held: None };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, waiting, batches, load }, gatherer)
+        (Self { queue, batches, load }, gatherer)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -169,9 +153,6 @@ impl WriteQueue {
         let admission = Admission::try_new(&self.load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
         let queued = Queued { request, asker, admission: admission.ok_or_else(overloaded)? };
-        // The permits come first, so that the gatherer never takes a command that is not counted
-        // yet.
-        self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
         Ok(answered)
     }
@@ -185,16 +166,8 @@ impl WriteQueue {
 /// The receiving end of the queue, which makes the batches.
 pub struct Gatherer {
     queue: mpsc::UnboundedReceiver<Queued>,
-    /// One permit for each command in the queue. A task that waits for many permits is woken once,
-    /// when all of them are there. A queue would wake the task for each command, which costs a
-    /// system call whenever the core thread sleeps.
-    waiting: Arc<Semaphore>,
     /// The entry that did not fit into the last batch.
     held: Option<Queued>,
-    /// The number of commands in the last batch, plus those that arrived while it was written. This
-    /// is about the number of clients that write one after the other.
-    expected: usize,
-    linger: Timer,
 }
 
 /// Writes that become one log entry, or one message to the leader.
@@ -227,51 +200,32 @@ impl Gatherer {
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
 
-            let (writes, commands) = (writes.clone(), batch.commands);
+            let writes = writes.clone();
             let writing = tokio::spawn(async move {
                 writes.write_batch(batch.writes, has_room).await;
                 drop(permit);
             });
             let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
-            self.expected = commands + self.waiting.available_permits();
         }
     }
 
-    /// Returns the entries that wait, in order and up to the limits, together with those that
-    /// arrive within [`MAX_LINGER`]. `None`: the queue is closed.
+    /// Returns the entries that wait, in order and up to the limits. `None`: the queue is closed.
     async fn next_batch(&mut self) -> Option<Batch> {
         let mut batch = Batch::default();
         match self.held.take() {
             Some(held) => batch.add(held),
-            None => {
-                let first = self.queue.recv().await?;
-                self.waiting.forget_permits(first.request.commands.len());
-                batch.add(first);
-            }
+            None => batch.add(self.queue.recv().await?),
         }
-        self.fill(&mut batch);
-        let missing = self.expected.min(LINGER_UPTO).saturating_sub(batch.commands);
-        if missing > 0 && self.held.is_none() {
-            let come = self.waiting.acquire_many(missing as u32);
-            // The result does not matter: the batch starts now in any case. The permits go back at
-            // once.
-            drop(self.linger.before(Instant::now() + MAX_LINGER, come).await);
-            self.fill(&mut batch);
-        }
-        Some(batch)
-    }
 
-    /// Adds waiting entries to the batch, up to the limits.
-    fn fill(&mut self, batch: &mut Batch) {
         while batch.commands < MAX_BATCH_COMMANDS
             && self.held.is_none()
             && let Ok(next) = self.queue.try_recv()
         {
-            self.waiting.forget_permits(next.request.commands.len());
             match batch.has_room_for(&next) {
                 true => batch.add(next),
                 false => self.held = Some(next),
             }
         }
+        Some(batch)
     }
 }
