@@ -133,7 +133,11 @@ def lost_disks(nodes, leader, *followers):
     wait_for(lambda: not nodes.is_ready(leader))
     for i in followers:
         nodes.start(i)
-    wait_for(lambda: "bellwether recover" in json.dumps(nodes.doctor(leader)), PROMISED_SECONDS)
+    try:
+        wait_for(lambda: "bellwether recover" in json.dumps(nodes.doctor(leader)), PROMISED_SECONDS)
+    except AssertionError as error:
+        logs = [nodes.path(i, "log").read_text()[-1500:] for i in range(3)]
+        raise AssertionError(nodes.doctor(leader)["findings"], *logs) from error
     return leader, "no-quorum", list(followers)
 
 

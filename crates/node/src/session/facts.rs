@@ -179,6 +179,14 @@ impl Session {
             facts.refusal = facts.failure.as_deref().and_then(refusal_in);
             facts.late_pings = peer.health().late_pings();
             facts.clock_ahead_ms = peer.health().clock_ahead_ms();
+
+            // A follower may notice another's crash before the leader does, or its return after it. That is no cut.
+            let is_third_party = view.role != Role::Leader && view.leader.is_some_and(|id| id != member.id);
+            if is_third_party && peer.health().failing_for().is_some_and(|time| time < MIN_SILENCE) {
+                facts.silent = false;
+            }
+            // A node that returns quickly on an empty directory never misses a ping, but refuses all of them.
+            facts.silent |= facts.refusal == Some(Refusal::NoData);
         }
 
         if view.role == Role::Leader {

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// The pings of the last fifteen seconds.
 const PINGS: usize = 30;
@@ -25,6 +26,8 @@ struct Observed {
     round_trips: VecDeque<Duration>,
     clock_ahead_ms: VecDeque<i64>,
     failure: Option<String>,
+    /// The time of the first failure since the last answer.
+    failing_since: Option<Instant>,
 }
 
 fn push<T>(list: &mut VecDeque<T>, item: T, limit: usize) {
@@ -37,12 +40,14 @@ fn push<T>(list: &mut VecDeque<T>, item: T, limit: usize) {
 impl LinkHealth {
     pub(super) fn note_answer(&self, round_trip: Duration) {
         let mut observed = self.0.lock();
-        observed.failure = None;
+        (observed.failure, observed.failing_since) = (None, None);
         push(&mut observed.round_trips, round_trip, PINGS);
     }
 
     pub(super) fn note_failure(&self, why: String) {
-        self.0.lock().failure = Some(why);
+        let mut observed = self.0.lock();
+        observed.failure = Some(why);
+        observed.failing_since.get_or_insert_with(Instant::now);
     }
 
     /// Notes a ping of the other member, which carried `their_ms` and arrived at `own_ms`.
@@ -53,6 +58,11 @@ impl LinkHealth {
     /// The reason why the last ping failed.
     pub fn failure(&self) -> Option<String> {
         self.0.lock().failure.clone()
+    }
+
+    /// The time for which all pings have failed.
+    pub fn failing_for(&self) -> Option<Duration> {
+        self.0.lock().failing_since.map(|since| since.elapsed())
     }
 
     /// The number of recent pings that took much longer than most others.
