@@ -132,6 +132,10 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
             "This pod can only join a cluster, because {} may hold one. If no other pod has data, scale the StatefulSet back to its old size. To found a new cluster instead, delete those claims and then the pods",
             claims.join(" and ")
         );
+        // Those pods come back when the set grows, which does not restart this one.
+        let ordinals = claims.iter().filter_map(|claim| claim.rsplit('-').next()?.parse::<u32>().ok());
+        let old_size = ordinals.max().map_or(size, |last| last.saturating_add(1));
+        config.peers = pod.peers(old_size.min(MAX_SIZE));
         config.joins = true;
     }
     Ok(())
