@@ -238,7 +238,10 @@ def secure() -> None:
 def manifest() -> None:
     """The generated manifest replaces the released one."""
     run("kubectl create secret generic bellwether --from-literal=cluster=0123456789abcdef")
-    run(f"git show {RELEASE}:packaging/kubernetes/bellwether.yaml | kubectl apply -f -")
+    # Only the image of this version is there.
+    version = run(f"sed -n 's/^appVersion: //p' {CHART}/Chart.yaml").strip().strip('"')
+    released = f"git show {RELEASE}:packaging/kubernetes/bellwether.yaml | sed s/:0.3.0/:{version}/"
+    run(f"{released} | kubectl apply -f -")
     run("kubectl rollout status statefulset/bellwether")
     cluster = Cluster("bellwether")
     # The old pods have no preStop hook.

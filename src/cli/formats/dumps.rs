@@ -96,7 +96,9 @@ fn entry(row: &Json, line: Option<usize>) -> Result<Entry, String> {
 mod tests {
     use super::*;
 
-    fn pairs(text: &str) -> Option<Result<Vec<(String, Vec<u8>)>, String>> {
+    type Pairs = Vec<(String, Vec<u8>)>;
+
+    fn pairs(text: &str) -> Option<Result<Pairs, String>> {
         let pair = |entry: Entry| (entry.key, entry.value.as_bytes().to_vec());
         Some(read(text)?.map(|entries| entries.into_iter().map(pair).collect()))
     }
