@@ -63,7 +63,9 @@ def test_a_failed_diagnosis_is_no_good_news(page, plain):
 
 
 def test_the_charts_show_load_from_before_the_page_was_opened(page, plain):
-    plain.run("bench", "put", "--rate", "50", "--keys", "5", "--duration", "2s", "--warmup", "1ms")
+    # The load goes to the leader, which earlier tests may have moved.
+    leader = f"127.0.0.1:{plain.port + int(plain.leader()[-1]) - 1}"
+    plain.run("bench", "put", "--rate", "50", "--keys", "5", "--duration", "2s", "--endpoint", leader)
 
     def is_recorded():
         series = [plain.ask("GET", "/v1/series", node=node)[1]["points"] for node in (1, 2, 3)]
