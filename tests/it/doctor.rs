@@ -79,6 +79,7 @@ async fn finds_with(
 /// Pastes the first finding's command into a shell in this directory.
 fn paste(report: &Value, dir: &std::path::Path) -> String {
     let command = report["findings"][0]["command"].as_str().expect("a command");
+    assert!(!command.contains("--watch"), "{command} never ends");
     let script = format!("bellwether() {{ \"$0\" \"$@\"; }}; {command}");
     let output =
         Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_bellwether")]).current_dir(dir).output();
@@ -245,8 +246,14 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
         }
     };
     let starved = [leader];
+    // A single pause is no reason to move the leader yet.
+    let advised = eventually(PATIENCE, || async {
+        let report = finds(&cluster, ANY, "cpu-starved", &starved).await;
+        let moves = report["findings"][0]["command"].as_str().is_some_and(|it| it.contains("leader move"));
+        if moves { Ok(report) } else { Err(format!("{report:#}")) }
+    });
     let report = tokio::select! {
-        report = finds(&cluster, "serious", "cpu-starved", &starved) => report,
+        report = advised => report,
         never = throttle => never,
     };
     cluster.resume(leader);

@@ -30,6 +30,9 @@ fn better_leader<'a>(cluster: &Cluster<'a>, slow: &[String]) -> Option<&'a Membe
     let present = cluster.members.iter().find(|member| leader.is(member))?;
     let measurements = cluster.nodes.iter().filter_map(|facts| measured(facts.writes));
     let now_ms = measurements.min_by(f64::total_cmp).or_else(|| commit_ms(cluster, present))?;
+    // Between its pauses, a leader may answer many writes quickly, which is all that the median shows.
+    let pauses = leader.pauses.filter(|pauses| pauses.recent >= 2);
+    let now_ms = now_ms.max(pauses.map_or(0.0, |pauses| pauses.worst_ms));
 
     let has_time =
         |member: &&Member| cluster.facts_of(member).is_some_and(|it| process::starvation(it).is_none());
