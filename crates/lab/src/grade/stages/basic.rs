@@ -144,12 +144,22 @@ pub async fn two_down(cluster: &Cluster<'_>) -> Graded {
 }
 
 pub async fn lag(cluster: &Cluster<'_>) -> Graded {
+    // On a busy machine, a write may take longer than the shortest delays, so that no message overtakes another.
+    // Longer ones must stay well below the node's timeout.
+    let fits = |stretch: &u64| Duration::from_millis(DELAYS_MS[0] * stretch * 5) <= cluster.options.timeout;
+    for stretch in [1].into_iter().chain([2, 3].into_iter().filter(fits)) {
+        overtake(cluster, stretch).await?;
+    }
+    Ok(())
+}
+
+async fn overtake(cluster: &Cluster<'_>, stretch: u64) -> Graded {
     cluster.whole().await?;
     let (all, key) = (cluster.all(), cluster.key("price"));
     let leader = cluster.replicate(&all, &key, json!(0)).await?.node;
 
     for (price, delay_ms) in (1..).zip(DELAYS_MS) {
-        cluster.delay(Duration::from_millis(delay_ms));
+        cluster.delay(Duration::from_millis(delay_ms * stretch));
         cluster.call(leader, Method::PUT, &key, &price.to_string()).await;
         // A stale value is correct here, and shows in the diagram.
         let read = cluster.call(cluster.others(leader)[cluster.draw(2)], Method::GET, &key, "").await;
@@ -166,7 +176,7 @@ pub async fn lag(cluster: &Cluster<'_>) -> Graded {
     cluster.delay(Duration::ZERO);
     let last = cluster.write(&all, &key, Some(&json!(DELAYS_MS.len() + 1))).await?;
     // A follower may be right until the slowest of the earlier messages arrives.
-    sleep(Duration::from_millis(DELAYS_MS[0] * 3)).await;
+    sleep(Duration::from_millis(DELAYS_MS[0] * stretch * 3)).await;
     let hint = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones.";
     cluster.copies(&all, &last, hint).await
 }
