@@ -109,7 +109,7 @@ pub struct Counts {
     /// Bytes of connections with clients, in any protocol.
     pub clients: Traffic,
     pub calls: GrpcMetrics,
-    /// The same as [`Metrics::peers`].
+    /// A clone of [`Metrics::peers`], which shares its values.
     pub peers: Peers,
 }
 

@@ -185,13 +185,13 @@ pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>,
     read_with(format, text, if is_flat { Objects::Whole } else { Objects::Split })
 }
 
-/// What becomes of the objects in a JSON or YAML file.
+/// The way in which the objects of a JSON or YAML file become keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Objects {
     /// Each field is a key.
     Split,
-    /// The same, but an object with a name such as `prometheus.io/scrape` is one value. As a part of a key, that name
-    /// could not be told from two.
+    /// Each field is a key, but an object with a name such as `prometheus.io/scrape` stays one value. In a key, that
+    /// name would look like two.
     KeepNames,
     Whole,
 }

@@ -125,14 +125,14 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
         return Ok(());
     }
 
-    // Nobody can ask a pod that does not run, and its volume may hold a member of a stopped cluster.
+    // A pod beyond the size cannot answer, but its volume may hold a member of a stopped cluster.
     let claims = retry(START_PATIENCE, || ask_surplus_claims(pod, size)).await.context(NEEDS_API)?;
     if !claims.is_empty() {
         tracing::info!(
             "This pod can only join a cluster, because {} may hold one. If no other pod has data, scale the StatefulSet back to its old size. To found a new cluster instead, delete those claims and then the pods",
             claims.join(" and ")
         );
-        // Those pods come back when the set grows, which does not restart this one.
+        // The peers include the pods of these claims, because a scale-up does not restart this pod.
         let ordinals = claims.iter().filter_map(|claim| claim.rsplit('-').next()?.parse::<u32>().ok());
         let old_size = ordinals.max().map_or(size, |last| last.saturating_add(1));
         config.peers = pod.peers(old_size.min(MAX_SIZE));

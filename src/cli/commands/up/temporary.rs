@@ -13,7 +13,7 @@ use bellwether_lab::cluster::{BLOCK, reserve_block};
 
 /// The path of the control socket is limited to about a hundred bytes, and begins with this directory.
 const MAX_PARENT_BYTES: usize = 60;
-/// Nobody needs the data of the nodes, so they get little time to stop.
+/// The time that nodes get to stop. It is short because their data is deleted anyway.
 const GRACE: Duration = Duration::from_millis(500);
 /// Nodes preallocate their log, and the temporary directory may be in memory.
 const SEGMENT_BYTES: &str = "4MiB";
