@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, eventually, others};
+use crate::support::{
+    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, Settings, Workload, eventually, others,
+};
 
 /// The size has room for the table, a few segments of the log, and the reserve.
 const DISK_BYTES: u64 = 32 << 20;
@@ -420,6 +422,28 @@ async fn a_follower_whose_disk_hangs_is_not_ready_and_no_candidate() {
         assert_eq!(cluster.status(follower).await.expect("it answers")["role"], "follower");
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
+}
+
+/// A member that starts makes the others write its run to the file `peers`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_goes_on_while_it_cannot_write_down_a_member_s_start() {
+    let lab = Lab::started_with(&[PATIENT]).await;
+    let cluster = &lab.cluster;
+    let leader = cluster.wait_leader().await;
+    let term = cluster.status(leader).await.expect("it answers")["term"].clone();
+    lab.slow_disk(leader, "peers", STUCK_MS).await;
+
+    let restarted = others(leader)[0];
+    cluster.kill9(restarted);
+    cluster.start(restarted).await;
+    eventually(PATIENCE, || async {
+        let disk = cluster.get(leader, "/v1/lab/disk").await.json();
+        if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
+    })
+    .await;
+
+    cluster.put(leader, "/key/a", "1").await.expect(200);
+    assert_eq!(cluster.status(leader).await.expect("it answers")["term"], term);
 }
 
 /// The other nodes are a majority, so the write is committed. If the node showed the write and then lost it

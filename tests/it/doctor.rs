@@ -240,7 +240,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
     let throttle = async {
         loop {
             cluster.signal(leader, rustix::process::Signal::STOP).expect("it runs");
-            sleep(Duration::from_millis(600)).await;
+            sleep(Duration::from_millis(1200)).await;
             cluster.resume(leader);
             sleep(Duration::from_millis(100)).await;
         }
@@ -248,7 +248,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
     let starved = [leader];
     // A single pause is no reason to move the leader yet.
     let advised = eventually(PATIENCE, || async {
-        let report = finds(&cluster, ANY, "cpu-starved", &starved).await;
+        let report = finds(&cluster, "serious", "cpu-starved", &starved).await;
         let moves = report["findings"][0]["command"].as_str().is_some_and(|it| it.contains("leader move"));
         if moves { Ok(report) } else { Err(format!("{report:#}")) }
     });

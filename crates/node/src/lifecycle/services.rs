@@ -222,7 +222,7 @@ impl Node {
             locator,
             log,
             store,
-            runs,
+            runs: Arc::new(runs),
             versions,
             health,
             progress,

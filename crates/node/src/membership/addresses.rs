@@ -137,7 +137,7 @@ impl Locator {
         let found = self.answering(member, run, &candidates).await;
         let advertised = found.iter().find(|(url, hello)| hello.answer.advertise.as_ref() == Some(url));
         let Some((url, _)) = advertised.or(found.first()) else { return here.map(|(url, _)| url) };
-        self.note_move(member, url);
+        self.note_move(member, url).await;
         Some(url.clone())
     }
 
@@ -149,7 +149,9 @@ impl Locator {
         let moved = with_port(&known, config.port.into());
         let urls: Vec<String> = config.advertise_url.iter().cloned().chain([known]).chain(moved).collect();
         let found = self.answering(me, None, &urls).await;
-        found.first().inspect(|(url, _)| self.note_move(me, url)).is_some()
+        let Some((url, _)) = found.first() else { return false };
+        self.note_move(me, url).await;
+        true
     }
 
     /// Finds the sender of a message whom the log here does not name yet: where it says that it is, where it
@@ -182,7 +184,7 @@ impl Locator {
         if let Some(url) = found.first()
             && !found.iter().any(|url| Some(url) == known.as_ref())
         {
-            self.note_move(member, url);
+            self.note_move(member, url).await;
         }
         !found.is_empty()
     }
@@ -213,24 +215,33 @@ impl Locator {
     }
 
     /// Uses another address for a member from now on, also after a restart.
-    pub fn note_move(&self, member: MemberId, url: &str) {
-        let addresses = self.consensus.addresses();
+    pub async fn note_move(&self, member: MemberId, url: &str) {
+        let addresses = self.consensus.addresses().clone();
         let Some(from) = self.consensus.url_in_membership(member).filter(|_| !self.is_fixed(member)) else {
             return;
         };
-        let before = addresses.find(member, &from);
-        if before == url {
+        if addresses.find(member, &from) == url {
             return;
         }
+
+        let (disk, name) = (self.local.disk.clone(), self.consensus.view().name_of(member).to_owned());
         let moved = Move { from, to: url.to_owned() };
-        let mut moves = addresses.all();
-        moves.insert(member, moved.clone());
-        if let Err(error) = store(self.local.disk.as_ref(), moves) {
+        let save = move || {
+            // Another caller may have found the same address, and had its turn first.
+            let before = addresses.find(member, &moved.from);
+            if before == moved.to {
+                return Ok(());
+            }
+            let mut moves = addresses.all();
+            moves.insert(member, moved.clone());
+            let saved = store(disk.as_ref(), moves);
+            tracing::info!("{name} is reached at {} now, no longer at {before}", moved.to);
+            addresses.set(member, moved);
+            saved
+        };
+        if let Err(error) = self.local.write_aside(save).await {
             tracing::error!(%error, "cannot save the new address of a member; a restart of this node will forget it");
         }
-        addresses.set(member, moved);
-        let view = self.consensus.view();
-        tracing::info!("{} is reached at {url} now, no longer at {before}", view.name_of(member));
     }
 }
 

@@ -36,12 +36,13 @@ impl Registration {
                 if last.run.starts > 1 && last.ancestors.is_empty() && last.first_term == 0 {
                     tokio::time::sleep(OLDER_VERSION_ENDS).await;
                 }
-                self.learn([(from, last.clone())])
+                self.learn([(from, last.clone())]).await
             }
             Verdict::Copy { .. } => {
                 tracing::warn!(member = %from, "the cluster has gone on with a copy of a member's data directory");
                 self.copy_let_in.notify_one();
-                self.runs.adopt(from, self.located(from, last.clone()))
+                let located = self.located(from, last.clone());
+                self.change_runs(move |runs| runs.adopt(from, located)).await
             }
         };
         written.map_err(|error| Status::internal(error.to_string()))?;
@@ -96,9 +97,9 @@ impl Registration {
         request: &pb::RegisterRequest,
     ) -> Result<(), Status> {
         if request.withdraws {
-            self.runs.withdraw(from, last.run).map_err(|error| Status::internal(error.to_string()))?;
-            self.consensus.addresses().set_client_urls(self.runs.client_urls());
-            return Ok(());
+            let run = last.run;
+            let withdrawn = self.change_runs(move |runs| runs.withdraw(from, run)).await;
+            return withdrawn.map_err(|error| Status::internal(error.to_string()));
         }
         self.judge_run(from, last).await?;
         self.judge_log(from, request)

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::config::Config;
-use bellwether_base::env::{Disk, Net, World};
+use bellwether_base::env::{Disk, Net, Workers, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
@@ -115,6 +115,11 @@ pub struct LocalNode {
     /// The nodes that answered at the URLs in `PEERS`.
     pub acquaintances: Mutex<Vec<Acquaintance>>,
     pub hello_times: HelloTimes,
+    workers: Workers,
+    /// Held by the job of [`LocalNode::write_aside`] that is running.
+    writing: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the identity is saved. `identity` is not, because every hello reads it.
+    saving_identity: Mutex<()>,
 }
 
 impl LocalNode {
@@ -127,6 +132,9 @@ impl LocalNode {
             identity: Mutex::new(identity),
             acquaintances: Mutex::default(),
             hello_times: HelloTimes::default(),
+            workers: world.workers.clone(),
+            writing: Arc::default(),
+            saving_identity: Mutex::default(),
         }
     }
 
@@ -184,11 +192,29 @@ impl LocalNode {
         }
     }
 
-    /// Changes the identity. The change is on disk when this function returns.
+    /// Changes the identity, and blocks until the change is on disk. A node that takes part in consensus calls this
+    /// through [`LocalNode::write_aside`], unless it is about to end.
     pub fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
-        let mut identity = self.identity.lock();
-        change(&mut identity);
-        identity.save(self.disk.as_ref())
+        let _saving = self.saving_identity.lock();
+        let mut next = self.identity.lock().clone();
+        change(&mut next);
+
+        let saved = next.save(self.disk.as_ref());
+        *self.identity.lock() = next;
+        saved
+    }
+
+    /// Runs a job that writes a small file on a worker, so that heartbeats and votes go on while the disk is slow.
+    ///
+    /// Jobs run one at a time, in the order of the calls, so a disk that hangs holds only one thread. A job that has
+    /// begun is finished even if the caller stops waiting: it must itself publish what it has written.
+    pub async fn write_aside(&self, job: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let turn = self.writing.clone().lock_owned().await;
+        let in_turn = move || {
+            let _turn = turn;
+            job()
+        };
+        self.workers.run("small-file", in_turn).await?
     }
 
     /// The reply to another node's hello. `consensus` is `None` before this node has a cluster.

@@ -115,14 +115,14 @@ impl Identity {
         ancestors
     }
 
-    /// Forgets old runs, because a member has accepted this one. It waits until there are twice as many as needed,
-    /// so that few starts pay for another sync.
-    pub fn note_accepted(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        if self.nonces.len() <= 2 * ACCEPTED_RUNS_KEPT {
-            return Ok(());
-        }
+    /// Whether there are twice as many runs as an accepted one needs. So few starts pay for another sync.
+    pub fn has_old_runs(&self) -> bool {
+        self.nonces.len() > 2 * ACCEPTED_RUNS_KEPT
+    }
+
+    /// Forgets old runs, because a member has accepted this one.
+    pub fn note_accepted(&mut self) {
         self.keep_runs(ACCEPTED_RUNS_KEPT);
-        self.save(disk)
     }
 
     fn keep_runs(&mut self, count: usize) {
@@ -299,7 +299,9 @@ mod tests {
         let mut accepted = start(&disk).expect("starts");
         assert_eq!(accepted.ancestors(), nonces);
 
-        accepted.note_accepted(&disk).expect("saved");
+        assert!(accepted.has_old_runs());
+        accepted.note_accepted();
+        accepted.save(&disk).expect("saved");
         let kept = [&nonces[101 - ACCEPTED_RUNS_KEPT..], &[accepted.run.nonce]].concat();
         assert_eq!(start(&disk).expect("starts").ancestors(), kept);
     }

@@ -56,8 +56,9 @@ use bellwether_wal::{Log, Vote};
 use super::addresses::{Locator, SenderPlace};
 use super::bootstrap::decide::NoAnswer;
 use super::hello::{LocalNode, log_id_message};
+use super::identity::Identity;
 use super::refused;
-use super::runs::{LastRun, Runs};
+use super::runs::{LastRun, Runs, Verdict};
 
 /// The time for which a start waits for a member that does not answer, on a LAN. A member calls back to see
 /// whether another run is alive, and syncs a file.
@@ -135,7 +136,7 @@ pub struct Registration {
     pub locator: Arc<Locator>,
     pub log: Log,
     pub store: Store,
-    pub runs: Runs,
+    pub runs: Arc<Runs>,
     pub versions: Arc<Versions>,
     pub health: Arc<Health>,
     pub progress: Progress,
@@ -180,8 +181,8 @@ impl Registration {
             let (others, asked) = ([prompt, late].concat(), [asked, asked_late].concat());
 
             let is_accepted = others.is_empty() || asked.iter().any(Result::is_ok);
-            if is_accepted && let Err(error) = self.local.identity.lock().note_accepted(&*self.local.disk) {
-                tracing::warn!(%error, "cannot shorten the list of this directory's starts");
+            if is_accepted {
+                self.forget_old_runs().await;
             }
             let is_found = !others.is_empty() || self.locator.locate_itself().await;
             // A node that comes back with an empty disk does not know the members yet.
@@ -201,6 +202,18 @@ impl Registration {
                 }
             }
             tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    async fn forget_old_runs(&self) {
+        if !self.local.identity.lock().has_old_runs() {
+            return;
+        }
+        let local = self.local.clone();
+        if let Err(error) =
+            self.local.write_aside(move || local.change_identity(Identity::note_accepted)).await
+        {
+            tracing::warn!(%error, "cannot shorten the list of this directory's starts");
         }
     }
 
@@ -368,11 +381,11 @@ impl Registration {
         self.versions.note(member, Version::from_message(reply.version));
         let runs = reply.runs.into_iter().map(|known| (MemberId(known.member), LastRun::from_message(known)));
         let others = runs.filter(|(id, _)| *id != self.consensus.me());
-        self.learn(others).map_err(|error| error.to_string())?;
+        self.learn(others).await.map_err(|error| error.to_string())?;
         registered.run.store(true, Ordering::Relaxed);
         registered.address.store(!reply.reached_at.is_empty(), Ordering::Relaxed);
         if !reply.reached_at.is_empty() {
-            self.note_own_address(member, &reply.reached_at);
+            self.note_own_address(member, &reply.reached_at).await;
         }
         Ok(())
     }
@@ -418,14 +431,14 @@ impl Registration {
     }
 
     /// This node leads one day, and must know its own new address then.
-    fn note_own_address(&self, member: MemberId, reached_at: &str) {
+    async fn note_own_address(&self, member: MemberId, reached_at: &str) {
         match &self.local.config.advertise_url {
             Some(advertised) if advertised != reached_at => tracing::warn!(
                 "ADVERTISE_URL is {advertised}, but member {member} does not find this node there and continues to use {reached_at}"
             ),
             // Others may reach it by another way that works as well.
             None if self.progress.knows_own_address.swap(true, Ordering::Relaxed) => {}
-            _ => self.locator.note_move(self.consensus.me(), reached_at),
+            _ => self.locator.note_move(self.consensus.me(), reached_at).await,
         }
     }
 
@@ -443,14 +456,25 @@ impl Registration {
         }
     }
 
-    /// Writes runs down that descend from what is known, and lets this node use the addresses for clients
-    /// that came with them.
-    pub(super) fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
-        let located: Vec<_> =
-            runs.into_iter().map(|(member, last)| (member, self.located(member, last))).collect();
-        self.runs.learn(located)?;
-        self.consensus.addresses().set_client_urls(self.runs.client_urls());
-        Ok(())
+    /// Writes runs down that descend from what is known.
+    pub(super) async fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
+        let news =
+            runs.into_iter().filter(|(member, last)| self.runs.classify(*member, last) == Verdict::Newer);
+        let news: Vec<_> = news.map(|(member, last)| (member, self.located(member, last))).collect();
+        if news.is_empty() {
+            return Ok(());
+        }
+        self.change_runs(move |runs| runs.learn(news)).await
+    }
+
+    /// Changes the known runs on disk, and lets this node use the addresses for clients that came with them.
+    pub(super) async fn change_runs(
+        &self,
+        change: impl FnOnce(&Runs) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (runs, addresses) = (self.runs.clone(), self.consensus.addresses().clone());
+        let job = move || change(&runs).map(|()| addresses.set_client_urls(runs.client_urls()));
+        self.local.write_aside(job).await
     }
 
     /// The address at which this node reaches a member is better than the member's own guess.

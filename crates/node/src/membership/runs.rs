@@ -100,6 +100,8 @@ impl LastRun {
 pub struct Runs {
     disk: Arc<dyn Disk>,
     known: Mutex<BTreeMap<MemberId, LastRun>>,
+    /// Held during a change. `known` is not, because every member's message reads it, and a sync may hang.
+    changing: Mutex<()>,
     /// For each member, the run that this process last wrote down, and what was known before it.
     replaced: Mutex<BTreeMap<MemberId, (Run, Option<LastRun>)>>,
     /// Each member's last run that was withdrawn. A late message, or another member, may still name it.
@@ -129,8 +131,8 @@ impl Runs {
             )
         };
         let known = stored.runs.into_iter().map(last).collect();
-        let (replaced, withdrawn, alarmed) = Default::default();
-        Ok(Self { disk, known: Mutex::new(known), replaced, withdrawn, alarmed })
+        let (changing, replaced, withdrawn, alarmed) = Default::default();
+        Ok(Self { disk, known: Mutex::new(known), changing, replaced, withdrawn, alarmed })
     }
 
     pub fn classify(&self, member: MemberId, last: &LastRun) -> Verdict {
@@ -199,11 +201,11 @@ impl Runs {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, LastRun>)) -> io::Result<()> {
-        let mut known = self.known.lock();
+        let _changing = self.changing.lock();
         // Known once it is on disk: what only memory knows, a restart forgets.
-        let mut next = known.clone();
+        let mut next = self.all();
         change(&mut next);
-        if next == *known {
+        if next == *self.known.lock() {
             return Ok(());
         }
         let entry = |(member, last): (&MemberId, &LastRun)| pb::PeerRun {
@@ -217,7 +219,7 @@ impl Runs {
         };
         let message = pb::Peers { format: data_dir::FORMAT, runs: next.iter().map(entry).collect() };
         data_dir::store_peers(self.disk.as_ref(), &message)?;
-        *known = next;
+        *self.known.lock() = next;
         Ok(())
     }
 }

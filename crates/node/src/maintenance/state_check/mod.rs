@@ -174,10 +174,10 @@ impl StateComparer {
                 None => tracing::warn!("cannot read the table: this comparison is skipped"),
                 // The node starts again, and repairs its table. An alarm would outlast that.
                 Some(Err(_)) if self.store.damage_found().is_some() => return,
-                Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)),
+                Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)).await,
                 Some(Ok(hash)) => {
                     self.checks.remember(at, hash);
-                    self.act_on(at, gather::verdict(&self.consensus, at, proposer, hash).await);
+                    self.act_on(at, gather::verdict(&self.consensus, at, proposer, hash).await).await;
                 }
             }
             self.checks.compared.send_replace(Some(at.index));
@@ -187,10 +187,10 @@ impl StateComparer {
     /// Raises the alarm if a new leader's log lacks entries that were committed here. This happens if
     /// members lose entries that they have acknowledged, and then elect that leader.
     pub async fn watch_committed(self: Arc<Self>) {
-        self.raise(Alarm::committed_is_missing(self.consensus.missing_entries().await));
+        self.raise(Alarm::committed_is_missing(self.consensus.missing_entries().await)).await;
     }
 
-    fn act_on(&self, at: LogId, verdict: Verdict) {
+    async fn act_on(&self, at: LogId, verdict: Verdict) {
         self.metrics.count_state_check(verdict.as_str());
         match &verdict {
             Verdict::Agrees => tracing::debug!(%at, "the state is the same on a majority of the nodes"),
@@ -204,41 +204,44 @@ impl StateComparer {
             ),
             Verdict::NoAnswer => tracing::debug!(%at, "too few nodes to compare the state with"),
             Verdict::Differs(names) if self.checks.is_copy_let_in.load(Ordering::Relaxed) => {
-                self.raise(Alarm::differs_after_copy(at, names));
+                self.raise(Alarm::differs_after_copy(at, names)).await;
             }
-            Verdict::Differs(names) => self.raise(Alarm::differs(at, names)),
-            Verdict::DiffersFromLeader(name) => self.raise(Alarm::differs_from_leader(at, name)),
+            Verdict::Differs(names) => self.raise(Alarm::differs(at, names)).await,
+            Verdict::DiffersFromLeader(name) => self.raise(Alarm::differs_from_leader(at, name)).await,
         }
         if matches!(verdict, Verdict::Agrees | Verdict::OthersDiffer(_)) {
-            self.lift_a_doubt(at);
+            self.lift_a_doubt(at).await;
         }
     }
 
     /// Stores the alarm on disk, and stops serving and leading.
-    fn raise(&self, alarm: Alarm) {
+    async fn raise(&self, alarm: Alarm) {
         tracing::error!("ALARM: {alarm}");
         // A certain alarm keeps its first text.
         if self.health.alarm().is_some_and(|known| known.certain || !alarm.certain) {
             return;
         }
-        self.set_alarm(Some(alarm));
+        self.set_alarm(Some(alarm)).await;
     }
 
     /// Lifts an alarm that was raised without a majority. A majority now has the same state as this
     /// node.
-    fn lift_a_doubt(&self, at: LogId) {
+    async fn lift_a_doubt(&self, at: LogId) {
         if self.health.alarm().is_some_and(|alarm| !alarm.certain) {
             tracing::warn!(
                 "the alarm has ended: after log entry {at} a majority has the same data as this node"
             );
-            self.set_alarm(None);
+            self.set_alarm(None).await;
         }
     }
 
-    fn set_alarm(&self, alarm: Option<Alarm>) {
+    async fn set_alarm(&self, alarm: Option<Alarm>) {
         self.health.set_alarm(alarm.clone());
         self.consensus.set_condition(Condition::StateDiffers, alarm.is_some());
-        if let Err(error) = self.local.change_identity(|identity| identity.alarm = alarm) {
+
+        let local = self.local.clone();
+        let save = move || local.change_identity(|identity| identity.alarm = alarm);
+        if let Err(error) = self.local.write_aside(save).await {
             tracing::error!(%error, "cannot save the alarm: a restart will forget it");
         }
     }
