@@ -120,13 +120,13 @@ async fn damaged_everywhere(damage: Damage) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_flipped_bit_anywhere_is_harmless_or_refused() {
     damaged_everywhere(Damage::FlippedBit).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_file_cut_short_anywhere_is_harmless_or_refused() {
     damaged_everywhere(Damage::Truncated).await;
 }

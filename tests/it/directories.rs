@@ -139,7 +139,7 @@ async fn after_a_crash_a_node_has_all_data_or_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn with_any_two_mishaps_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Stopped, usize::MAX).await;
     matrix(End::Killed, usize::MAX).await;

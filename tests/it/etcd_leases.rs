@@ -126,7 +126,7 @@ async fn what_is_asked_of_leases_is_answered_as_etcd_does() {
 
 /// The pause is longer than the lease. A second lease without renewals shows that.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_paused_leader_ends_no_lease_that_is_kept_alive_through_another_node() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;

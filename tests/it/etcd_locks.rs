@@ -222,7 +222,7 @@ async fn wait_progress(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_lock_has_one_holder_at_a_time_whatever_dies() {
     let _alone = crate::support::alone().await;
     let rounds = env_number("TEST_LOCK_ROUNDS", DEFAULT_ROUNDS);

@@ -105,7 +105,7 @@ const BUGS: [(&str, &str, &str, &str); 9] = [
 ];
 
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn each_planted_bug_fails_its_own_stage_and_no_earlier_one() {
     // The gradings mostly wait.
     for bugs in BUGS.chunks(5) {
@@ -119,14 +119,14 @@ fn each_planted_bug_fails_its_own_stage_and_no_earlier_one() {
 
 /// Without the check of its majority, the frozen leader wakes up as a leader for certain.
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn a_leader_that_reads_its_own_data_is_not_linearizable() {
     let (_, _, right, wrong) = BUGS[7];
     fails_at("linearizability", "no order of the requests explains", &["--stage", "11"], &[(right, wrong)]);
 }
 
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn a_policy_must_choose_the_leader_if_one_is_named() {
     let highest_first = [("random.uniform(1, 1.5)", "(4 - int(NAME[-1]))")];
     let flags = |policy| ["--stage", "leader", "--election", policy];
@@ -136,7 +136,7 @@ fn a_policy_must_choose_the_leader_if_one_is_named() {
 }
 
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn a_slow_second_leader_and_a_leader_of_an_old_term_are_noticed() {
     let (_, words, right, wrong) = BUGS[7];
     let slow = "        if self.command == 'PUT' and time.monotonic() - max(node.answered.values()) > 1:\n            time.sleep(4.5)\n        # The caller may";
@@ -155,7 +155,7 @@ fn a_node_may_call_its_peers_before_it_listens() {
 }
 
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn a_port_that_is_not_free_after_a_restart_is_explained() {
     let no_reuse = "__main__\":\n    ThreadingHTTPServer.allow_reuse_address = False";
     let (output, _) = grade_changed(&[("__main__\":", no_reuse)], &["--stage", "return"]);

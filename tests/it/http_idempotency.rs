@@ -68,7 +68,7 @@ async fn count(cluster: Arc<Cluster>, mut rng: Rng, client: u64, tally: Arc<Tall
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn blind_retries_take_effect_once_while_leaders_are_killed() {
     let _alone = crate::support::alone().await;
     let (kills, seed) = (env_number("TEST_KILLS", DEFAULT_KILLS), seed());

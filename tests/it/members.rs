@@ -31,7 +31,7 @@ async fn expect_removed(cluster: &Cluster, i: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_cluster_grows_and_shrinks_while_clients_write() {
     let cluster = Arc::new(Cluster::new(5, &[]));
     let observer = Observer::start(&cluster.ports());
@@ -59,7 +59,7 @@ async fn a_cluster_grows_and_shrinks_while_clients_write() {
 
 /// Runs once, or for `TEST_CAMPAIGN_SECONDS`.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn nothing_is_lost_when_a_cluster_grows_and_shrinks_and_nodes_are_killed() {
     let (began, length) = (Instant::now(), Duration::from_secs(env_number("TEST_CAMPAIGN_SECONDS", 0)));
     let (cluster, seed) = (Arc::new(Cluster::new(5, &[])), seed());
@@ -175,7 +175,7 @@ async fn a_node_joins_even_if_the_first_member_in_its_list_has_no_data_yet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn every_member_is_replaced_and_nobody_notices() {
     let cluster = Arc::new(Cluster::new(6, &[]));
     cluster.start_alone(0).await;

@@ -177,7 +177,7 @@ fn expect_little_growth(memory: &[Peak], limit: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn ten_times_more_writers_than_are_served_are_refused_early() {
     let _alone = alone().await;
     let storm = storm(SERVED_AT_ONCE, ENOUGH).await;
@@ -186,7 +186,7 @@ async fn ten_times_more_writers_than_are_served_are_refused_early() {
 
 /// The counter-test: without the limit, there are no refusals.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn without_the_limit_the_same_writers_are_all_served() {
     let _alone = alone().await;
     let storm = storm(1_000_000, 0).await;
@@ -268,7 +268,7 @@ async fn idle(port: u16) -> Raw {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
     let _alone = alone().await;
     let room = usize::try_from(may_open().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
@@ -346,7 +346,7 @@ async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
 
 /// Some clients with large values can send more than a fast disk can write. They must wait for the disk.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn large_values_wait_for_the_disk() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;

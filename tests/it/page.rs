@@ -68,7 +68,7 @@ async fn what_fills_the_store_is_told_by_prefix() {
 
 /// The promises of every lesson must still be true.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn lessons_do_what_they_say() {
     let _alone = alone().await;
     let check =

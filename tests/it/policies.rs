@@ -127,19 +127,19 @@ async fn keeps_one_leader_a_term(policy: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn raft_keeps_one_leader_a_term_whatever_befalls_it() {
     keeps_one_leader_a_term("raft").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn lowest_id_keeps_one_leader_a_term_and_deposes_nobody() {
     keeps_one_leader_a_term("lowest-id").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn highest_id_keeps_one_leader_a_term_and_always_leads_again() {
     keeps_one_leader_a_term("highest-id").await;
 }

@@ -422,7 +422,7 @@ async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     let _alone = crate::support::alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;

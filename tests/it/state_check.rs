@@ -199,7 +199,7 @@ async fn without_comparisons_damage_is_served() {
 /// The leader is damaged while there is no majority to decide. The other node must doubt its own state. When
 /// the third node is back, the majority decides.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_doubt_is_lifted_when_a_majority_can_be_asked() {
     let cluster = lab(3, INTERVAL_MS).await;
     let odd = cluster.wait_leader().await;
@@ -244,7 +244,7 @@ async fn compact(cluster: &Cluster, i: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn sound_nodes_never_raise_the_alarm() {
     let cluster = Arc::new(Cluster::started(3, BUSY).await);
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 4 });

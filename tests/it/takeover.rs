@@ -228,7 +228,7 @@ async fn an_incomplete_directory_of_etcd_gives_all_data_or_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn with_any_two_mishaps_a_directory_of_etcd_gives_all_data_or_is_refused() {
     for version in ["3.4", "3.5", "3.7"] {
         matrix(version, usize::MAX).await;

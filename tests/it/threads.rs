@@ -68,7 +68,7 @@ const KEYS: usize = 50_000;
 
 /// A command with so many changes takes seconds to apply in a debug build.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn a_long_apply_elects_nobody_and_holds_up_no_reads() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;

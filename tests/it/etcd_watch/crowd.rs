@@ -43,7 +43,7 @@ async fn hear(mut stream: Watch, watches: usize, first: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn many_watchers_of_one_key_are_all_told_all() {
     let _alone = alone().await;
     let watchers = env_number("TEST_WATCHERS", WATCHERS);

@@ -50,7 +50,7 @@ fn beginnings() -> Vec<(&'static str, Vec<u8>)> {
 /// Some clients are cut off after ten seconds in one step (or up to five seconds later), and others may stay
 /// as long as an idle connection.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn slow_clients_are_cut_off_while_others_are_served() {
     let _alone = alone().await;
     let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
@@ -102,7 +102,7 @@ async fn drip(port: u16) -> bool {
 
 /// Replies that no client reads take no more memory than their budget, and small reads still work.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn replies_that_nobody_reads_are_bounded() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
@@ -140,7 +140,7 @@ async fn replies_that_nobody_reads_are_bounded() {
 
 /// Pages grow a few at a time. A client gets 429 only while others are slow to read theirs.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn many_long_pages_at_once_are_bounded() {
     let _alone = alone().await;
     let cluster = Cluster::started(1, &[]).await;
@@ -167,7 +167,7 @@ async fn many_long_pages_at_once_are_bounded() {
 
 /// Bodies that never end take no more memory than their budget, and small writes still work.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn bodies_that_never_end_are_bounded() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
@@ -271,7 +271,7 @@ async fn a_node_comes_back_through_a_crowd_of_silent_strangers() {
 /// Connections are open files. Clients get only the files that the process can spare, so that the log can
 /// still create its next segments.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 async fn connections_leave_the_log_the_files_it_needs() {
     let _alone = alone().await;
     if may_open() < 4 * MANY_CONNECTIONS as u64 {

@@ -360,7 +360,7 @@ fn one_cluster_comes_to_be_whatever_the_order_and_whoever_is_killed() {
 }
 
 #[test]
-#[ignore = "long: .ci/run long"]
+#[ignore = "long: .ci/full long"]
 fn one_cluster_comes_to_be_whoever_is_killed_and_wiped() {
     let states = walk(World { wipes: 1, ..World::default() });
     println!("{states} states");
