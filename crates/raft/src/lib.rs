@@ -134,6 +134,8 @@ struct Inner {
     announced_commit: AtomicU64,
     /// The last term whose leader has chosen its successor, and when this node heard of it.
     handed_over: Mutex<Option<(Term, Instant)>>,
+    /// The members, with this one, that were the first to confirm its leadership for a read.
+    last_confirmers: Mutex<BTreeSet<u64>>,
 }
 
 /// The founding membership, in the form in which the log and the state machine store it.
@@ -217,6 +219,7 @@ impl Consensus {
             clock: world.clock.clone(),
             announced_commit: AtomicU64::new(0),
             handed_over: Mutex::default(),
+            last_confirmers: Mutex::default(),
         };
         Ok((Self { inner: Arc::new(inner) }, news.refusals))
     }

@@ -6,7 +6,9 @@
 //! paused leader. Here each answer belongs to its question.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -20,6 +22,9 @@ use super::network::heartbeat::{Confirmation, ask_to_confirm};
 use super::network::pool::Peer;
 use super::planted;
 use super::types::{RaftMembership, RaftVote, from_raft_id, to_raft_id, to_raft_vote};
+
+/// The most that a read loses if a member that was quick has become slow. On a LAN, most answers come earlier.
+const ASK_SPARE_AFTER: Duration = Duration::from_millis(2);
 
 /// The reason why the leadership could not be confirmed for a read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,6 +119,7 @@ impl Consensus {
         }
     }
 
+    /// Asks the members that confirmed the last round, and the others only if one of these fails or is late.
     async fn confirmed_by_quorum(
         &self,
         vote: &RaftVote,
@@ -125,24 +131,38 @@ impl Consensus {
         if is_quorum(membership, &confirmed) {
             return Ok(());
         }
-        let peers = membership.nodes().filter(|(id, _)| **id != me.0);
-        let mut answers: FuturesUnordered<_> = peers
-            .map(|(id, member)| self.pool().peer(MemberId(*id), member))
-            .map(|peer| confirm(peer, *vote, commit))
-            .collect();
-        while let Some((id, answer)) = answers.next().await {
-            match answer {
-                Some(Confirmation::Follows) => drop(confirmed.insert(id.0)),
-                Some(Confirmation::Deposed) => return Err(ConfirmError::NotLeader),
-                None => {}
+        let ask = |(id, member)| confirm(self.pool().peer(MemberId(id), member), *vote, commit);
+        let peers = membership.nodes().map(|(id, member)| (*id, member)).filter(|(id, _)| *id != me.0);
+        let quickest = self.inner.last_confirmers.lock().clone();
+        let may_suffice = is_quorum(membership, &quickest);
+        let (first, mut spare): (Vec<_>, Vec<_>) =
+            peers.partition(|(id, _)| !may_suffice || quickest.contains(id));
+
+        let mut answers: FuturesUnordered<_> = first.into_iter().map(ask).collect();
+        let mut late = pin!(tokio::time::sleep(ASK_SPARE_AFTER));
+        loop {
+            let answered = tokio::select! { biased;
+                answered = answers.next() => answered,
+                () = &mut late, if !spare.is_empty() => {
+                    answers.extend(spare.drain(..).map(ask));
+                    continue;
+                }
+            };
+            match answered.ok_or(ConfirmError::NoQuorum)? {
+                (id, Some(Confirmation::Follows)) => drop(confirmed.insert(id.0)),
+                (_, Some(Confirmation::Deposed)) => return Err(ConfirmError::NotLeader),
+                (_, None) => answers.extend(spare.drain(..).map(ask)),
             }
+
             if is_quorum(membership, &confirmed) {
-                // The other calls continue, because to cancel a call costs messages.
-                tokio::spawn(answers.for_each(|_| std::future::ready(())));
+                *self.inner.last_confirmers.lock() = confirmed;
+                if !answers.is_empty() {
+                    // The other calls continue, because to cancel a call costs messages.
+                    tokio::spawn(answers.for_each(|_| std::future::ready(())));
+                }
                 return Ok(());
             }
         }
-        Err(ConfirmError::NoQuorum)
     }
 }
 
