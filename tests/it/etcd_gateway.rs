@@ -29,6 +29,27 @@ async fn json_is_read_as_etcd_reads_it() {
     }
 }
 
+/// A sorted range is built whole, so it shows what the parts must add up to.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_range_comes_in_parts_that_form_the_same_json() {
+    let cluster = Cluster::started(1, &[]).await;
+    for number in 0..40 {
+        let value = json!("]}".repeat(if number % 2 == 0 { 60_000 } else { 1 })).to_string();
+        cluster.put(0, &format!("/key/k{number:02}"), &value).await.expect(200);
+    }
+
+    for limit in [0, 31] {
+        let mut range = json!({"key": "aw==", "range_end": "bA==", "limit": limit});
+        let in_parts = cluster.post(0, "/v3/kv/range", &range.to_string()).await.expect(200);
+        (range["sort_order"], range["sort_target"]) = ("ASCEND".into(), "MOD".into());
+        let whole = cluster.post(0, "/v3/kv/range", &range.to_string()).await.expect(200);
+
+        assert!(in_parts.header("content-length").is_none() && whole.header("content-length").is_some());
+        assert_eq!(in_parts.json()["count"], "40");
+        assert!(in_parts.text() == whole.text(), "the replies differ with the limit {limit}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn paths_and_methods_answer_as_etcds_do() {
     let cluster = Cluster::started(1, &[]).await;

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
-use http::HeaderMap;
+use http::{HeaderMap, Response};
 use hyper::body::{Frame, SizeHint};
 
 /// A body that comes directly from a client, or that a router has boxed.
@@ -16,6 +16,10 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static> 
 /// socket, so the reply must begin earlier.
 #[derive(Clone, Copy)]
 pub struct FromSocket;
+
+/// Marks a reply whose body is a [`ReplyBody::Transfer`], on its way through a router, which knows only one kind.
+#[derive(Clone, Copy)]
+pub struct IsTransfer;
 
 /// The body of an application's answer.
 pub enum ReplyBody {
@@ -30,6 +34,20 @@ pub enum ReplyBody {
 impl ReplyBody {
     pub fn message(message: Bytes, trailers: HeaderMap) -> Self {
         Self::Message { message: Some(message), trailers: Some(trailers) }
+    }
+
+    /// Prepares a reply for a router.
+    pub fn into_router(mut reply: Response<Self>) -> Response<Body> {
+        if matches!(reply.body(), Self::Transfer(_)) {
+            reply.extensions_mut().insert(IsTransfer);
+        }
+        reply.map(Body::new)
+    }
+
+    /// Takes a reply from a router.
+    pub fn from_router(reply: Response<Body>) -> Response<Self> {
+        let is_transfer = reply.extensions().get::<IsTransfer>().is_some();
+        reply.map(if is_transfer { Self::Transfer } else { Self::Body })
     }
 }
 

@@ -64,6 +64,13 @@ impl Direct {
         Self { api, by_router, remote: None }
     }
 
+    /// The router in which ranges take this way, so that a long reply comes in parts.
+    pub(super) fn into_router(self) -> axum::Router {
+        let by_router = self.by_router.clone();
+        let range = async move |request: Request<Body>| ReplyBody::into_router(self.dispatch(request).await);
+        by_router.route(&format!("/etcdserverpb.{RANGE}"), axum::routing::post(range))
+    }
+
     /// The entry for a request on this connection. An extension of the request would cost allocations.
     #[must_use]
     pub fn on(&self, remote: &Arc<Remote>) -> Self {

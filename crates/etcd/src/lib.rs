@@ -129,8 +129,8 @@ pub fn services(
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);
-    let gateway =
-        gateway::router(routes(gateway.clone()), session.workers().clone(), gateway.max_message_bytes());
+    let behind_gateway = Direct::new(gateway.clone(), routes(gateway.clone())).into_router();
+    let gateway = gateway::router(behind_gateway, session.workers().clone(), gateway.max_message_bytes());
     let api = api(false);
     let services = routes(api.clone());
     (Direct::new(api, services.clone()), services.merge(gateway))

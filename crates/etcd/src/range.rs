@@ -117,6 +117,10 @@ impl Api {
                 let streamed = StreamedRange::new(begun.reply, begun.read, rest, long_reads, permit).await?;
                 return Ok(RangeReply::Streamed(Box::new(streamed)));
             }
+            // A sorted range is built whole, and its JSON takes several times its size.
+            if self.common.over_json && begun.bytes > self.session.config().memory.range_bytes {
+                return Err(Refused::ReplyTooLarge);
+            }
         }
     }
 

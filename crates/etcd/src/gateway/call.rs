@@ -15,9 +15,10 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::json::Method;
-use super::{Gateway, reply};
+use super::{Gateway, long_range, reply};
 use crate::GRPC_TIMEOUT;
 use crate::direct::{PREFIX_BYTES, begin_frame};
+use bellwether_api::IsTransfer;
 use bellwether_base::env::net::Remote;
 
 /// The prefix of headers that become metadata of the call.
@@ -147,6 +148,12 @@ pub(super) async fn call(
     {
         return Err(Failure::new(status));
     }
+    if answer.extensions().get::<IsTransfer>().is_some() {
+        let mut long = reply(StatusCode::OK, long_range::to_json(converter, method, answer.into_body()));
+        long.extensions_mut().insert(IsTransfer);
+        return Ok(long);
+    }
+
     let mut answers = Box::pin(messages_of(answer.into_body()));
     if method.answers_with_a_stream() {
         let lines = async_stream::stream! {

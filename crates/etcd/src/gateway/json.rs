@@ -91,7 +91,7 @@ impl Method {
     }
 }
 
-/// Converts answers to JSON. A range of 100,000 keys takes a fifth of a second and cannot be cut into steps, so
+/// Converts answers to JSON. A message with 100,000 keys takes a fifth of a second and cannot be cut into steps, so
 /// long answers leave the serving thread. They are converted one at a time, which bounds their CPU and memory.
 #[derive(Clone)]
 pub struct Converter {

@@ -42,7 +42,7 @@ pub struct Memory {
     /// The keys and values of one page of `/v1`.
     pub page_bytes: usize,
     /// The keys and values of a range that etcd's API returns as a whole. It sends most ranges in parts,
-    /// but not those through its JSON gateway.
+    /// but not sorted ones through its JSON gateway.
     pub range_bytes: usize,
     /// The revisions to keep, unless `HISTORY_REVISIONS` is set.
     pub history_revisions: usize,

@@ -116,7 +116,7 @@ impl Application for axum::Router {
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
         request.extensions_mut().insert(remote.clone());
         let reply = tower::Service::call(&mut self.clone(), request);
-        async move { reply.await.unwrap_or_else(|never: Infallible| match never {}).map(ReplyBody::from) }
+        async move { ReplyBody::from_router(reply.await.unwrap_or_else(|never: Infallible| match never {})) }
     }
 
     fn life(&self, _path: &str) -> Life {
