@@ -39,7 +39,7 @@ pub(super) const STEP_PAUSE: Duration = Duration::from_millis(20);
 /// A checkpoint is due when the next start would have to read this many rows, which takes half a
 /// second. Each checkpoint writes all versions of all keys. So the new rows must also be at least
 /// one part in [`CHECKPOINT_PART`] of them.
-const CHECKPOINT_ROWS: u64 = 400_000;
+pub(super) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 };
 const CHECKPOINT_PART: u64 = 8;
 /// Like [`CHECKPOINT_PART`], for the checkpoint when the node stops and has nothing else to do.
 const LAST_CHECKPOINT_PART: u64 = 64;
@@ -136,18 +136,30 @@ impl Flusher {
     /// Writes all entries that the log has on disk to the table. A mark ends a transaction. So on
     /// every replica there is a view of the table exactly at the mark.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        let durable = self.shared.log_durable();
-        while self.flush_some()? {
+        let (durable, rows_before) = (self.shared.log_durable(), self.new_rows);
+        let mut is_behind = false;
+        while !is_behind && self.flush_some()? {
             // Under a heavy load the tail never runs empty. The callers must get their answer anyway, because
             // the log is purged only after it.
             let state = self.shared.state.read();
-            if state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty() {
-                self.shared.behind.notify_one();
-                return Ok(());
-            }
+            is_behind =
+                state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
-        self.go_on_with_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_PART);
+
+        self.keep_checkpoint_up_with(self.new_rows - rows_before);
+        if is_behind {
+            self.shared.behind.notify_one();
+            return Ok(());
+        }
         self.go_on_with_rebuild()
+    }
+
+    /// Gives the checkpoint its share of the worker after a flush of this many rows. With [`CHECKPOINT_PART`] versions
+    /// for each row, a checkpoint is complete when the next one is due, whatever the load.
+    fn keep_checkpoint_up_with(&mut self, rows: u64) {
+        let written = |flusher: &Self| flusher.writing.as_ref().map_or(0, Writing::versions);
+        let goal = written(self) + rows * CHECKPOINT_PART;
+        while self.go_on_with_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_PART) && written(self) < goal {}
     }
 
     /// Runs one transaction, with one step of a sweep. Returns true if a mark or the size ended the

@@ -79,6 +79,11 @@ impl Writing {
         Ok(Some(writing))
     }
 
+    /// The versions that are written so far.
+    pub fn versions(&self) -> u64 {
+        self.footer.versions
+    }
+
     /// Writes the next part. Returns true once the checkpoint is complete and has its final name.
     pub fn step(&mut self, shared: &SharedStore) -> io::Result<bool> {
         let mut part = Vec::new();

@@ -62,6 +62,21 @@ async fn a_start_reads_only_the_rows_after_the_checkpoint() {
     assert_eq!(same_as_all_rows(&bench.crash().store), 2);
 }
 
+/// The flush ends with a full transaction and leaves entries behind, as every flush does under a heavy load.
+#[tokio::test]
+async fn a_store_that_never_catches_up_writes_checkpoints_too() {
+    let mut bench = Bench::new();
+    let rows = worker::CHECKPOINT_ROWS;
+    let value = "v".repeat((FLUSH_EARLY_BYTES / rows) as usize);
+    bench.apply((0..rows).map(|n| put(format!("key {n}"), value.clone())).collect());
+    bench.apply_one(put("not durable yet", "value"));
+
+    bench.store.log_is_durable_upto(bench.next - 2);
+    bench.store.flush().await.expect("a flush");
+    assert!(bench.disk.boot().list("").expect("a list").contains(&CHECKPOINT_FILE.to_owned()));
+    assert_eq!(same_as_all_rows(&bench.crash().store), 0);
+}
+
 /// The counter-test: without a checkpoint, a start reads all rows.
 #[tokio::test]
 async fn without_a_checkpoint_a_start_reads_every_row() {
