@@ -41,7 +41,11 @@ class Nodes(contextlib.ExitStack):
             self.path(i, "secret").write_text("the secret of this cluster")
             self.start(i)
         self.callback(self.end)
-        wait_for(lambda: all(self.is_ready(i) for i in range(3)))
+        try:
+            wait_for(lambda: all(self.is_ready(i) for i in range(3)))
+        except AssertionError as error:
+            with self:
+                raise AssertionError("".join(self.path(i, "log").read_text() for i in range(3))) from error
 
     def end(self):
         self.over.set()
