@@ -282,3 +282,26 @@ async fn sound_nodes_never_raise_the_alarm() {
     let compacted = cluster.status(0).await.expect("a status")["compactedRevision"].as_u64();
     assert!(compacted > Some(0), "nothing was compacted");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_reaches_the_disk_while_another_small_file_hangs() {
+    let cluster = lab(5, INTERVAL_MS).await;
+    let leader = cluster.wait_leader().await;
+    let (damaged, restarted) = ((leader + 1) % 5, (leader + 2) % 5);
+    let fault = json!({"fail": "slow", "path": "peers", "delayMs": 60_000}).to_string();
+    cluster.put(damaged, "/v1/lab/disk", &fault).await.expect(200);
+    cluster.kill9(restarted);
+    cluster.start(restarted).await;
+    eventually(PATIENCE, || async {
+        let disk = cluster.get(damaged, "/v1/lab/disk").await.json();
+        if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
+    })
+    .await;
+
+    let identity = || std::fs::read(cluster.data_dir(damaged).join("identity")).expect("an identity");
+    let before = identity();
+    damage(&cluster, damaged).await;
+    wait_alarm(&cluster, damaged, PATIENCE).await;
+    eventually(PATIENCE, || async { (identity() != before).then_some(()).ok_or("not saved".to_owned()) })
+        .await;
+}

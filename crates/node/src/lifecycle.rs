@@ -319,8 +319,11 @@ impl Node {
         }
         let store = &self.shared.store;
         if self.shared.health.is_draining()
-            && let Err(error) =
-                self.shared.local.change_identity(|it| it.table_index = Some(table_index(store)))
+            && let Err(error) = self.shared.local.change_identity(|identity| {
+                identity.table_index = Some(table_index(store));
+                // An alarm of the last moment may not have reached its worker.
+                identity.alarm = self.shared.health.alarm();
+            })
         {
             tracing::warn!(%error, "cannot record how far the table has come");
         }

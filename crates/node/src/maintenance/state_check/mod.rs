@@ -236,12 +236,13 @@ impl StateComparer {
     }
 
     async fn set_alarm(&self, alarm: Option<Alarm>) {
-        self.health.set_alarm(alarm.clone());
         self.consensus.set_condition(Condition::StateDiffers, alarm.is_some());
+        self.health.set_alarm(alarm);
 
-        let local = self.local.clone();
-        let save = move || local.change_identity(|identity| identity.alarm = alarm);
-        if let Err(error) = self.local.write_aside(save).await {
+        // It must not queue behind other small files. Two saves may overtake each other, so each takes the newest.
+        let (local, health) = (self.local.clone(), self.health.clone());
+        let save = move || local.change_identity(|identity| identity.alarm = health.alarm());
+        if let Err(error) = self.workers.run("alarm", save).await.flatten() {
             tracing::error!(%error, "cannot save the alarm: a restart will forget it");
         }
     }
