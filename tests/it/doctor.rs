@@ -176,6 +176,19 @@ async fn a_hung_disk() {
     assert_eq!(report["failuresTolerated"], 0);
 }
 
+/// The follower gets no answer until the leader has written its start down, which looks like a cut link.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_small_file() {
+    let (lab, leader, follower, _load) = busy_lab().await;
+    let fault = json!({"fail": "slow", "path": "peers", "delayMs": 60_000}).to_string();
+    lab.cluster.put(leader, "/v1/lab/disk", &fault).await.expect(200);
+    lab.cluster.kill9(follower);
+    lab.cluster.start(follower).await;
+
+    let report = finds(&lab.cluster, "serious", "hung-disk", &[leader]).await.to_string();
+    assert!(report.contains("a member's start") && !report.contains("firewall"), "{report}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes ten seconds"]
 async fn slow_disks() {

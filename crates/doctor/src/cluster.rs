@@ -125,8 +125,17 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn failures_tolerated(&self) -> Option<usize> {
-        let spare = if self.has_quorum() { self.working_voters() - self.majority() } else { 0 };
+        let is_safe = self.has_quorum() && !self.has_estranged_majority();
+        let spare = if is_safe { self.working_voters() - self.majority() } else { 0 };
         (!self.members.is_empty()).then_some(spare)
+    }
+
+    /// Whether a failure could leave two voters that are a majority, but cannot talk to each other. In a larger
+    /// majority, a third member can lead both.
+    fn has_estranged_majority(&self) -> bool {
+        let working = || self.members.iter().filter(|member| member.voter && self.works(member));
+        let misses = |from, to| self.link(from, to).is_some_and(|seen| seen.silent);
+        self.majority() == 2 && working().any(|from| working().any(|to| misses(from, to)))
     }
 
     /// The highest latency of this kind on any node.

@@ -76,6 +76,8 @@ pub struct Facts {
     pub fsync_stalls: Option<Episodes>,
     /// The age of the oldest unfinished fsync of any other file, usually the table.
     pub table_stalled_ms: u64,
+    /// The time for which this node has been writing down a member's start or address. That member waits for it.
+    pub members_file_stalled_ms: u64,
     /// The time that a task waits for the consensus thread, and for a thread that serves clients.
     pub core_delay_ms: f64,
     pub serving_delay_ms: f64,

@@ -51,6 +51,15 @@ fn tolerance_counts_the_voters_that_work() {
 }
 
 #[test]
+fn followers_that_miss_each_other_cannot_replace_the_leader_of_three() {
+    for (size, tolerated) in [(3, 0), (5, 2)] {
+        let mut survey = healthy(size);
+        survey.facts[1].members[2].silent = true;
+        assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(tolerated));
+    }
+}
+
+#[test]
 fn slow_disks_are_not_blamed_on_the_network() {
     let mut survey = healthy(3);
     survey.facts[0].writes = takes(410.0);

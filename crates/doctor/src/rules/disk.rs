@@ -11,6 +11,8 @@ use crate::words;
 const HUNG_MS: u64 = 2000;
 /// An fsync of the table may have hundreds of megabytes to write.
 const TABLE_HUNG_MS: u64 = 8000;
+/// The file has a few hundred bytes. A member that has waited for longer than this begins to count as silent.
+const MEMBERS_FILE_HUNG_MS: u64 = 1000;
 /// A node needs a few new files at a time: a log segment, a snapshot, the next version of a small file.
 const FREE_INODES: [u64; 2] = [50, 8];
 /// An SSD needs about a millisecond, and a hard disk 10 to 30.
@@ -24,18 +26,24 @@ pub fn hangs(facts: &Facts) -> bool {
     facts.fsync_stalled_ms >= HUNG_MS
 }
 
+/// Whether a member that has started or moved gets no answer, because this node cannot write that down.
+pub fn holds_up_members(facts: &Facts) -> bool {
+    facts.members_file_stalled_ms >= MEMBERS_FILE_HUNG_MS
+}
+
 pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let evidence =
-            match (words::time(facts.fsync_stalled_ms as f64), words::time(facts.table_stalled_ms as f64)) {
-                (log, _) if hangs(facts) => format!("An fsync has been waiting for {log}."),
-                (_, table) if facts.table_stalled_ms >= TABLE_HUNG_MS => {
-                    format!(
-                        "An fsync of its table has been waiting for {table}, so new writes pile up in memory."
-                    )
-                }
-                _ => return None,
-            };
+        let (what, ms, effect) = if hangs(facts) {
+            ("An fsync", facts.fsync_stalled_ms, "")
+        } else if holds_up_members(facts) {
+            let effect = ", so this node cannot answer that member";
+            ("The fsync of a member's start or address", facts.members_file_stalled_ms, effect)
+        } else if facts.table_stalled_ms >= TABLE_HUNG_MS {
+            ("An fsync of its table", facts.table_stalled_ms, ", so new writes pile up in memory")
+        } else {
+            return None;
+        };
+        let evidence = format!("{what} has been waiting for {}{effect}.", words::time(ms as f64));
         Some(Finding {
             severity: Severity::Serious,
             cause: Cause::HungDisk,

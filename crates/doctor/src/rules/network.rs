@@ -1,6 +1,6 @@
 //! Links between members that are cut or slow.
 
-use super::{grade, is_explained, process};
+use super::{disk, grade, is_explained, process};
 use crate::cluster::{Cluster, measured};
 use crate::facts::{Facts, Member, Refusal};
 use crate::report::{Cause, Finding, Severity};
@@ -35,7 +35,8 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let is_known = |end: &&Member| {
         let has_expired = |facts: &Facts| facts.certificates.iter().any(|it| it.expires_in_seconds < 0);
         let is_intermittent = is_explained(findings, &end.node_id, &causes) && cluster.works(end);
-        is_intermittent || cluster.facts_of(end).is_some_and(has_expired)
+        is_intermittent
+            || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::holds_up_members(facts))
     };
     let misses = |from, to| cluster.link(from, to).is_some_and(|seen| seen.silent);
     let mut links = all_links(cluster);

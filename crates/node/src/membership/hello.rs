@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::config::Config;
 use bellwether_base::env::{Disk, Net, Workers, World};
@@ -118,6 +120,8 @@ pub struct LocalNode {
     workers: Workers,
     /// Held by the job of [`LocalNode::write_aside`] that is running.
     writing: Arc<tokio::sync::Mutex<()>>,
+    /// The start of that job.
+    writing_since: Arc<Mutex<Option<Instant>>>,
     /// Held while the identity is saved. `identity` is not, because every hello reads it.
     saving_identity: Mutex<()>,
 }
@@ -134,6 +138,7 @@ impl LocalNode {
             hello_times: HelloTimes::default(),
             workers: world.workers.clone(),
             writing: Arc::default(),
+            writing_since: Arc::default(),
             saving_identity: Mutex::default(),
         }
     }
@@ -193,7 +198,7 @@ impl LocalNode {
     }
 
     /// Changes the identity, and blocks until the change is on disk. A node that takes part in consensus calls this
-    /// through [`LocalNode::write_aside`], unless it is about to end.
+    /// on a worker, unless it is about to end.
     pub fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
         let _saving = self.saving_identity.lock();
         let mut next = self.identity.lock().clone();
@@ -210,11 +215,22 @@ impl LocalNode {
     /// begun is finished even if the caller stops waiting: it must itself publish what it has written.
     pub async fn write_aside(&self, job: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let turn = self.writing.clone().lock_owned().await;
+        let since = self.writing_since.clone();
+        *since.lock() = Some(Instant::now());
         let in_turn = move || {
-            let _turn = turn;
-            job()
+            let written = job();
+            *since.lock() = None;
+            drop(turn);
+            written
         };
         self.workers.run("small-file", in_turn).await?
+    }
+
+    /// The age of the job of [`LocalNode::write_aside`] that is running.
+    pub fn write_stalled_for(&self) -> Duration {
+        // A job whose thread could not be started has left its time behind.
+        let is_running = self.writing.try_lock().is_err();
+        self.writing_since.lock().filter(|_| is_running).map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// The reply to another node's hello. `consensus` is `None` before this node has a cluster.
