@@ -87,17 +87,13 @@ soak seconds="600":
     mkdir -p target
     TMPDIR=$PWD/target TEST_SOAK_SECONDS={{seconds}} cargo test --release --test it under_load_elects -- --ignored --nocapture
 
-# Compares Bellwether with etcd on this machine, which must be idle. Writes bench/results/ordinary.md.
+# Compares Bellwether with etcd and ZooKeeper on this machine, which must be idle. Writes bench/results/ordinary.md.
 bench *options:
     bench/compare {{options}}
 
 # Counts the instructions of the hot parts, and checks the ratios between them.
 instructions:
     bench/instructions
-
-# Compares them as the data grows, up to ten million revisions. Writes bench/results/growth.md.
-bench-growth:
-    bench/compare --growth
 
 # Compares them with requests for very many keys. Writes bench/results/heavy.md.
 bench-heavy:

@@ -1,14 +1,14 @@
-// A load from etcd's own Go client with its default settings, for bench/compare.
+// A load for bench/compare, from the usual Go client of etcd or of ZooKeeper, with its default settings.
 //
 // Each client sends a request, waits for the response, and sends the next one. With -rate, requests instead arrive at
 // random times, whether or not earlier ones were answered. The program prints one line when the warm-up is over, so
 // that the caller can read the servers' CPU time, and its result as JSON when the window closes.
+//
+// The workload "fill" creates the keys that the others need, and "outage" measures a failover (outage.go).
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -20,20 +20,22 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 )
 
-const rangeRows = 1000
+const (
+	rangeRows = 1000
+	// The keys that "fill" creates in one transaction.
+	fillKeys = 100
+)
 
 var (
 	endpoints   = flag.String("endpoints", "", "URLs of the nodes, separated by commas")
-	workload    = flag.String("workload", "put", "put, swap, get or range")
+	protocol    = flag.String("protocol", "etcd", "etcd or zookeeper")
+	workload    = flag.String("workload", "put", "put, swap, get, range, fill or outage")
 	clients     = flag.Int("clients", 64, "concurrent clients")
 	connections = flag.Int("connections", 64, "connections that they share, to the nodes in turn")
 	rate        = flag.Float64("rate", 0, "requests per second of all clients together; 0 means as fast as they can")
-	keys        = flag.Int("keys", 100_000, "keys in the store, named as bellwether-load names them")
+	keys        = flag.Int("keys", 100_000, "keys in the store")
 	valueBytes  = flag.Int("value-bytes", 256, "size of the written values")
 	warmup      = flag.Duration("warmup", time.Second, "time before the measurement")
 	window      = flag.Duration("window", 4*time.Second, "time of the measurement")
@@ -43,56 +45,38 @@ func key(number int) string {
 	return fmt.Sprintf("k%09d", number)
 }
 
-// request returns the function that one client calls again and again.
-func request(ctx context.Context, kv clientv3.KV, client int) func() error {
+func randomValue() string {
 	letters := make([]byte, *valueBytes)
 	for i := range letters {
 		letters[i] = byte('a' + rand.IntN(26))
 	}
-	value := string(letters)
+	return string(letters)
+}
 
+// request returns the function that one client calls again and again.
+func request(to store, client int) func() error {
+	value := randomValue()
 	switch *workload {
 	case "put":
-		return func() error {
-			_, err := kv.Put(ctx, key(rand.IntN(*keys)), value)
-			return err
-		}
+		return func() error { return to.put(key(rand.IntN(*keys)), value) }
 	case "swap":
-		// Each client has its own key, so only its first comparison fails.
-		own, seen := key(client), int64(0)
-		return func() error {
-			unchanged := clientv3.Compare(clientv3.ModRevision(own), "=", seen)
-			response, err := kv.Txn(ctx).If(unchanged).Then(clientv3.OpPut(own, value)).Else(clientv3.OpGet(own)).Commit()
-			switch {
-			case err != nil:
-				return err
-			case response.Succeeded:
-				seen = response.Header.Revision
-			case seen != 0:
-				return errors.New("a compare-and-swap failed without a competing write")
-			default:
-				seen = response.Responses[0].GetResponseRange().Kvs[0].ModRevision
-			}
-			return nil
-		}
+		return to.swapper(key(client), value)
 	case "get":
-		return func() error { return read(ctx, kv, 1, key(rand.IntN(*keys))) }
+		return func() error { return to.read(rand.IntN(*keys), 1) }
 	case "range":
-		return func() error {
-			first := rand.IntN(*keys - rangeRows + 1)
-			return read(ctx, kv, rangeRows, key(first), clientv3.WithRange(key(first+rangeRows)))
-		}
+		return func() error { return to.read(rand.IntN(*keys-rangeRows+1), rangeRows) }
 	}
 	log.Fatalf("unknown workload %q", *workload)
 	return nil
 }
 
-func read(ctx context.Context, kv clientv3.KV, rows int, key string, options ...clientv3.OpOption) error {
-	response, err := kv.Get(ctx, key, options...)
-	if err == nil && len(response.Kvs) != rows {
-		return fmt.Errorf("%d rows came instead of %d", len(response.Kvs), rows)
+func fill(to store) {
+	value := randomValue()
+	for first := 0; first < *keys; first += fillKeys {
+		if err := to.create(first, min(fillKeys, *keys-first), value); err != nil {
+			log.Fatal(err)
+		}
 	}
-	return err
 }
 
 // arrive calls `start` with the scheduled times of a Poisson process, and never returns.
@@ -111,13 +95,26 @@ func arrive(start func(due time.Time)) {
 func main() {
 	flag.Parse()
 	nodes := strings.Split(*endpoints, ",")
-	pool := make([]*clientv3.Client, *connections)
+	switch *workload {
+	case "fill":
+		fill(connect(nodes[0]))
+	case "outage":
+		report(outage(nodes))
+	default:
+		report(load(nodes))
+	}
+}
+
+func report(result map[string]any) {
+	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func load(nodes []string) map[string]any {
+	pool := make([]store, *connections)
 	for i := range pool {
-		var err error
-		pool[i], err = clientv3.New(clientv3.Config{Endpoints: []string{nodes[i%len(nodes)]}, Logger: zap.NewNop()})
-		if err != nil {
-			log.Fatal(err)
-		}
+		pool[i] = connect(nodes[i%len(nodes)])
 	}
 
 	var failed atomic.Int64
@@ -137,7 +134,7 @@ func main() {
 
 	senders := make([]func() error, *clients)
 	for client := range senders {
-		senders[client] = request(context.Background(), pool[client%len(pool)], client)
+		senders[client] = request(pool[client%len(pool)], client)
 	}
 	if *rate > 0 {
 		go arrive(func(due time.Time) { go timed(senders[rand.IntN(len(senders))], due) })
@@ -165,15 +162,12 @@ func main() {
 		log.Fatalf("no request succeeded: %v", firstError.Load())
 	}
 	slices.Sort(latencies)
-	result := map[string]any{
+	return map[string]any{
 		"seconds":     seconds,
 		"requests":    len(latencies),
 		"median_us":   latencies[len(latencies)/2].Microseconds(),
 		"p99_us":      latencies[len(latencies)*99/100].Microseconds(),
 		"errors":      failed.Load(),
 		"first_error": firstError.Load(),
-	}
-	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
-		log.Fatal(err)
 	}
 }

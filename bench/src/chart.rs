@@ -24,14 +24,14 @@ pub struct Chart {
 }
 
 /// The values of one system, which are connected by lines.
-pub struct Series {
-    pub name: &'static str,
+pub struct Series<'a> {
+    pub name: &'a str,
     pub color: RGBColor,
     pub points: Vec<(f64, f64)>,
 }
 
 impl Chart {
-    pub fn draw(&self, series: &[Series]) -> Result<String> {
+    pub fn draw(&self, series: &[Series<'_>]) -> Result<String> {
         let mut svg = String::new();
         let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         // The errors of the backend borrow the text.
@@ -43,7 +43,7 @@ impl Chart {
     fn plot<B: DrawingBackend>(
         &self,
         area: &DrawingArea<B, Shift>,
-        series: &[Series],
+        series: &[Series<'_>],
     ) -> Result<(), DrawingAreaErrorKind<B::ErrorType>> {
         let top = top(series);
         area.fill(&WHITE)?;
@@ -74,7 +74,7 @@ impl Chart {
     }
 }
 
-fn top(series: &[Series]) -> f64 {
+fn top(series: &[Series<'_>]) -> f64 {
     let values = series.iter().flat_map(|series| &series.points).map(|(_, value)| *value);
     values.fold(f64::MIN_POSITIVE, f64::max) * HEADROOM
 }

@@ -9,7 +9,7 @@ Example:
       --bellwether target/release/bellwether --etcd ETCD
 To load a cluster that runs already: bellwether bench";
 
-/// Compares Bellwether with etcd, and checks the instructions of its hot parts
+/// Compares Bellwether with etcd and ZooKeeper, and checks the instructions of its hot parts
 #[derive(Debug, Parser)]
 #[command(name = "bellwether-bench", version, after_help = EXAMPLE, max_term_width = 100)]
 pub struct Cli {
@@ -21,7 +21,7 @@ pub struct Cli {
 enum Command {
     /// Check the ratios between instruction counts, which bench/instructions takes
     Instructions(crate::instructions::Instructions),
-    /// Start clusters of Bellwether and etcd in turn, measure both, and write a page
+    /// Start clusters of each system in turn, measure them, and write a page
     Compare(Box<crate::compare::Compare>),
 }
 

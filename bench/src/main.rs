@@ -1,11 +1,10 @@
 //! `bellwether-bench` has two subcommands:
 //!
 //! - `instructions` checks the instruction counts of the hot parts from callgrind ([`instructions`]).
-//! - `compare` starts clusters of both systems in turn, loads them with the same generator, stops their
+//! - `compare` starts clusters of each system in turn, loads them in the same way, stops their
 //!   leaders, measures their memory, and writes the page with the ratios ([`compare`]).
 //!
-//! The generator is [`bellwether_load`], which `bellwether bench` also uses. Everything runs on one thread,
-//! because the generator shares its cores with the servers that it measures.
+//! Everything runs on one thread, because this program shares its cores with the servers that it measures.
 
 mod chart;
 mod cli;

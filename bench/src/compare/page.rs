@@ -5,7 +5,6 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::number::number;
 use crate::probe::machine::Machine;
 
 /// The results of a run, which become a page in Markdown.
@@ -30,8 +29,18 @@ pub trait Page: Serialize {
     }
 }
 
+/// What was measured, and where.
+#[derive(Debug, Serialize)]
+pub struct Circumstances {
+    /// The output of `bellwether --version`, which has the commit.
+    pub version: String,
+    pub quick: bool,
+    pub machine: Machine,
+}
+
 /// The beginning of a page, which `bench/compare` writes with this option.
-pub fn head(title: &str, option: &str, about: &str, quick: bool, machine: &Machine) -> String {
+pub fn head(title: &str, option: &str, about: &str, circumstances: &Circumstances) -> String {
+    let Circumstances { version, quick, machine } = circumstances;
     let script = format!("bench/compare{option}");
     let (command, note) = match quick {
         true => (
@@ -43,7 +52,7 @@ pub fn head(title: &str, option: &str, about: &str, quick: bool, machine: &Machi
     let Machine { cores, memory_gib, kernel } = machine;
     format!(
         "# {title}\n\n<!-- Written by {script}; don't edit. -->\n\n{about}\n\n{note}```console\n$ {command}\n```\n\n\
-        Measured on {cores} cores, {memory_gib} GiB of memory, Linux {kernel}."
+        Measured with the release build of `{version}`, on {cores} cores, {memory_gib} GiB of memory, Linux {kernel}."
     )
 }
 
@@ -51,13 +60,4 @@ pub fn head(title: &str, option: &str, about: &str, quick: bool, machine: &Machi
 pub fn table(header: &str, rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let rows = rows.into_iter().map(|cells| format!("| {} |\n", cells.join(" | ")));
     format!("{header}\n{}\n", rows.collect::<String>())
-}
-
-/// Three cells: our value, etcd's value, and their ratio.
-pub fn compared(ours: Option<f64>, theirs: Option<f64>, decimals: usize) -> [String; 3] {
-    [number(ours, decimals), number(theirs, decimals), ratio(ours, theirs)]
-}
-
-pub fn ratio(of: Option<f64>, to: Option<f64>) -> String {
-    number(of.zip(to).map(|(of, to)| of / to), 2)
 }

@@ -1,54 +1,82 @@
-//! The systems of a run: this version, etcd, and others that the command line adds.
+//! The systems of a run: this version, etcd, ZooKeeper, and others that the command line adds.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use bellwether_load::target::Target;
+use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_testkit::{Cluster, NODES};
 
-use super::Compare;
+use super::{Compare, accepted, zookeeper};
 
-pub const BELLWETHER: &str = "Bellwether";
-pub const ETCD: &str = "etcd";
 /// etcd's default of 2 GiB has room for some seven million revisions of small values. After that, etcd
 /// accepts no more writes.
 pub const ETCD_QUOTA: &str = "--quota-backend-bytes=17179869184";
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Bellwether,
+    Etcd,
+    ZooKeeper,
+}
+
 pub struct System {
     pub name: String,
+    pub kind: Kind,
+    /// For ZooKeeper, the directory with its jars.
     program: PathBuf,
     setting: Option<(String, String)>,
 }
 
 impl System {
-    pub fn is_etcd(&self) -> bool {
-        self.name == ETCD
-    }
-
     /// Prepares three nodes in `dir`.
     pub fn cluster(&self, dir: &Path) -> Result<Cluster> {
-        if self.is_etcd() {
-            return Cluster::etcd(&self.program, dir, NODES, &[ETCD_QUOTA]);
-        }
         let setting = self.setting.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
-        Cluster::bellwether(&self.program, dir, setting.as_slice())
+        match self.kind {
+            Kind::Bellwether => Cluster::bellwether(&self.program, dir, setting.as_slice()),
+            Kind::Etcd => Cluster::etcd(&self.program, dir, NODES, &[ETCD_QUOTA]),
+            Kind::ZooKeeper => zookeeper::cluster(&self.program, dir),
+        }
+    }
+
+    /// The position of the leader among these nodes. Fails if none of them leads.
+    pub async fn leader(&self, urls: &[String]) -> Result<usize> {
+        match self.kind {
+            Kind::ZooKeeper => zookeeper::leader(urls),
+            Kind::Bellwether | Kind::Etcd => EtcdTarget::new(urls, None)?.leader().await,
+        }
+    }
+
+    /// Returns when all nodes work.
+    pub async fn until_whole(&self, cluster: &Cluster) -> Result<()> {
+        if self.kind == Kind::ZooKeeper {
+            return zookeeper::until_whole(&cluster.urls()).await;
+        }
+        let target = EtcdTarget::new(&cluster.urls(), None)?;
+        accepted::by_any(&target).await?;
+        accepted::everywhere(&target).await
     }
 }
 
 impl Compare {
-    /// This version comes first, and etcd last.
+    /// This version comes first.
     pub fn systems(&self) -> Vec<System> {
-        let plain = |name: &str, program: &Path| System {
+        let plain = |name: &str, kind, program: &Path| System {
             name: name.to_owned(),
+            kind,
             program: program.to_owned(),
             setting: None,
         };
         let with_setting = self.with.iter().map(|(name, value)| System {
             setting: Some((name.clone(), value.clone())),
-            ..plain(&format!("with `{name}`"), &self.bellwether)
+            ..plain(&format!("with `{name}`"), Kind::Bellwether, &self.bellwether)
         });
-        let earlier = self.before.iter().map(|(name, program)| plain(name, Path::new(program)));
-        let (ours, theirs) = (plain(BELLWETHER, &self.bellwether), plain(ETCD, &self.etcd));
-        [ours].into_iter().chain(with_setting).chain(earlier).chain([theirs]).collect()
+        let earlier =
+            self.before.iter().map(|(name, program)| plain(name, Kind::Bellwether, Path::new(program)));
+        let zookeeper = self.zookeeper.iter().map(|jars| plain("ZooKeeper", Kind::ZooKeeper, jars));
+        let (ours, etcd) =
+            (plain("Bellwether", Kind::Bellwether, &self.bellwether), plain("etcd", Kind::Etcd, &self.etcd));
+        [ours].into_iter().chain(with_setting).chain(earlier).chain([etcd]).chain(zookeeper).collect()
     }
 }
 

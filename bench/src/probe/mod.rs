@@ -1,5 +1,5 @@
-//! Measurements of the machine itself.
+//! Measurements of the machine and of the servers' processes.
 
 pub mod disk;
-pub mod fsync;
 pub mod machine;
+pub mod memory;

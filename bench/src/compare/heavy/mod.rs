@@ -25,8 +25,9 @@ use bellwether_testkit::{Cluster, etcd_version};
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::page::Circumstances;
+use super::system::Kind;
 use super::{Compare, accepted};
-use crate::probe::machine::Machine;
 
 use cases::{Case, Request};
 use observer::{Observer, Seen};
@@ -39,8 +40,7 @@ const LEADER_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Serialize)]
 pub struct HeavyRequests {
-    quick: bool,
-    machine: Machine,
+    circumstances: Circumstances,
     etcd_version: String,
     rows: Vec<Row>,
 }
@@ -73,13 +73,15 @@ pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
     for case in cases {
         let title = case.title();
         let mut systems = Vec::new();
-        for system in compare.systems().into_iter().filter(|system| case.is_etcds() || !system.is_etcd()) {
+        for system in
+            compare.systems().into_iter().filter(|system| case.is_etcds() || system.kind != Kind::Etcd)
+        {
             let found = found(system.cluster(&dir)?, case, &format!("{}: {title}", system.name)).await;
             systems.push((system.name, found));
         }
         rows.push(Row { title, systems });
     }
-    Ok(HeavyRequests { quick: compare.quick, machine: Machine::here(), etcd_version, rows })
+    Ok(HeavyRequests { circumstances: compare.circumstances()?, etcd_version, rows })
 }
 
 async fn found(cluster: Cluster, case: Case, title: &str) -> Found {

@@ -1,26 +1,29 @@
-//! The main comparison: latency, throughput and CPU time per request with etcd's own Go client (`bench/client`).
+//! The main comparison: latency, throughput, CPU time, failover and memory, with the usual Go clients (`bench/client`).
 //!
 //! A round starts a cluster of every system, and runs each workload on all of them before the next workload. The
 //! speed of a shared machine drifts within minutes, so ratios are taken within a round, and each round begins with
 //! another system.
 
+mod client;
+mod outages;
 mod report;
 
-use std::io::{BufRead, BufReader};
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bellwether_load::probe::process::CpuTime;
-use bellwether_load::target::Target;
-use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_testkit::{Cluster, etcd_version};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{Compare, FEW_CONNECTIONS, FILL_CLIENTS, accepted};
-use crate::probe::machine::Machine;
+use super::page::Circumstances;
+use super::system::{Kind, System};
+use super::{Compare, zookeeper};
+use crate::probe::memory::memory_mib;
+
+use client::Client;
+use outages::OUTAGES;
 
 const CLIENTS: usize = 64;
 const VALUE_BYTES: usize = 256;
@@ -47,6 +50,13 @@ const fn at_rate(title: &'static str, request: &'static str, rate: u32) -> Workl
     Workload { rate, ..workload(title, request, CLIENTS) }
 }
 
+impl Workload {
+    /// ZooKeeper has no linearizable read.
+    fn runs_on(&self, kind: Kind) -> bool {
+        kind != Kind::ZooKeeper || matches!(self.request, "put" | "swap")
+    }
+}
+
 /// Reads come first, because afterwards the faster system has more data.
 const WORKLOADS: [Workload; 15] = [
     at_rate("linearizable get, 1,500 per second", "get", 1500),
@@ -60,7 +70,7 @@ const WORKLOADS: [Workload; 15] = [
     workload("put, 1 client", "put", 1),
     workload("put, 8 clients", "put", 8),
     workload("put, 64 clients", "put", CLIENTS),
-    Workload { connections: FEW_CONNECTIONS, ..workload("put, 64 clients on 3 connections", "put", CLIENTS) },
+    Workload { connections: 3, ..workload("put, 64 clients on 3 connections", "put", CLIENTS) },
     workload("compare-and-swap, 64 clients", "swap", CLIENTS),
     Workload { value_bytes: 4 << 10, ..workload("put of 4 kB, 64 clients", "put", CLIENTS) },
     Workload { value_bytes: 64 << 10, ..workload("put of 64 kB, 64 clients", "put", CLIENTS) },
@@ -68,31 +78,32 @@ const WORKLOADS: [Workload; 15] = [
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Plan {
-    quick: bool,
     rounds: usize,
     keys: u64,
     warmup: Duration,
     window: Duration,
     idle: Duration,
+    /// The load on ZooKeeper before it is measured, until its JIT compiler has finished.
+    jit: Duration,
 }
 
 impl Plan {
     fn new(quick: bool, rounds: Option<u16>) -> Self {
-        let seconds = Duration::from_secs;
-        let (usual_rounds, keys, window, idle) = if quick { (1, 10_000, 2, 2) } else { (3, 100_000, 4, 15) };
-        let rounds = rounds.map_or(usual_rounds, usize::from);
-        Self { quick, rounds, keys, warmup: seconds(1), window: seconds(window), idle: seconds(idle) }
+        let (usual_rounds, keys, [window, idle, jit]) =
+            if quick { (1, 10_000, [1, 1, 2]) } else { (3, 100_000, [4, 10, 45]) };
+        let [warmup, window, idle, jit] = [1, window, idle, jit].map(Duration::from_secs);
+        Self { rounds: rounds.map_or(usual_rounds, usize::from), keys, warmup, window, idle, jit }
     }
 }
 
 #[derive(Debug, Serialize)]
 pub struct Ordinary {
     plan: Plan,
-    machine: Machine,
-    version: String,
+    circumstances: Circumstances,
     etcd_version: String,
+    zookeeper_version: Option<String>,
     workloads: Vec<Workload>,
-    /// This version comes first, and etcd last.
+    /// This version comes first.
     systems: Vec<Results>,
 }
 
@@ -106,8 +117,13 @@ struct Results {
 struct Round {
     /// The share of one core that three idle nodes use together.
     idle_cores: f64,
-    /// One for each workload.
-    loads: Vec<Measured>,
+    /// The memory of the largest node, without keys and with them.
+    empty_mib: f64,
+    filled_mib: f64,
+    /// By the title of the workload.
+    loads: BTreeMap<&'static str, Measured>,
+    /// The seconds without an accepted write, by the title of the outage.
+    gaps: BTreeMap<&'static str, f64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -119,11 +135,23 @@ struct Measured {
     p99_us: f64,
 }
 
+/// One system in a round.
+struct Side<'a> {
+    system: &'a System,
+    cluster: Cluster,
+    client: Client<'a>,
+    round: &'a mut Round,
+}
+
 pub async fn run(compare: &Compare) -> Result<Ordinary> {
-    let client = compare.client.as_deref().context("--client must name the program from bench/client")?;
+    let program = compare.client.as_deref().context("--client must name the program from bench/client")?;
     let plan = Plan::new(compare.quick, compare.rounds);
     let workloads: Vec<_> = WORKLOADS.into_iter().filter(|load| compare.wants(load.title)).collect();
-    ensure!(!workloads.is_empty(), "no row has the text of --only in its name");
+    let outages: Vec<_> = OUTAGES.into_iter().filter(|(title, _)| compare.wants(title)).collect();
+    ensure!(!workloads.is_empty() || !outages.is_empty(), "no row has the text of --only in its name");
+
+    let (circumstances, etcd_version) = (compare.circumstances()?, etcd_version(&compare.etcd)?);
+    let zookeeper_version = compare.zookeeper.as_deref().map(zookeeper::version).transpose()?;
     let systems = compare.systems();
     let empty = systems.iter().map(|system| Results { name: system.name.clone(), rounds: Vec::new() });
     let mut results: Vec<_> = empty.collect();
@@ -133,47 +161,62 @@ pub async fn run(compare: &Compare) -> Result<Ordinary> {
         let mut sides = Vec::new();
         for (number, (system, results)) in systems.iter().zip(&mut results).enumerate() {
             let cluster = system.cluster(&compare.dir.join(format!("ordinary-{number}")))?;
-            sides.push((system.name.as_str(), cluster, results.rounds.push_mut(Round::default())));
+            let client = Client { program, kind: system.kind, keys: plan.keys };
+            sides.push(Side { system, cluster, client, round: results.rounds.push_mut(Round::default()) });
         }
         sides.rotate_left(round % systems.len());
-        measure_round(&mut sides, &workloads, client, &plan).await?;
+
+        start(&mut sides, &plan).await?;
+        measure_loads(&mut sides, &workloads, &plan).await?;
+        // Outages come last, because a restarted node is not the same as before.
+        for (title, signal) in &outages {
+            for side in &mut sides {
+                let name = format!("{}: {title}", side.system.name);
+                let seconds = outages::measure(side, *signal).await.context(name.clone())?;
+                eprintln!("{name}: {seconds:.3} s");
+                side.round.gaps.insert(title, seconds);
+            }
+        }
     }
-    let etcd_version = etcd_version(&compare.etcd)?;
-    let version = Command::new(&compare.bellwether).arg("--version").output()?.stdout;
-    let version = String::from_utf8(version)?.trim().to_owned();
-    Ok(Ordinary { plan, machine: Machine::here(), version, etcd_version, workloads, systems: results })
+    Ok(Ordinary { plan, circumstances, etcd_version, zookeeper_version, workloads, systems: results })
 }
 
-async fn measure_round(
-    sides: &mut [(&str, Cluster, &mut Round)],
-    workloads: &[Workload],
-    client: &Path,
-    plan: &Plan,
-) -> Result<()> {
-    for (_, cluster, _) in &*sides {
-        accepted::start(cluster, &EtcdTarget::new(&cluster.urls(), None)?).await?;
-    }
-    sleep(REST).await;
-    let before = sides.iter().map(|(_, cluster, _)| CpuTime::of(&cluster.pids()));
-    let before = before.collect::<Result<Vec<_>>>()?;
-    sleep(plan.idle).await;
-    for ((_, cluster, round), before) in sides.iter_mut().zip(before) {
-        round.idle_cores = CpuTime::of(&cluster.pids())?.since(&before).div_duration_f64(plan.idle);
+/// Starts and fills the clusters, and measures them at rest.
+async fn start(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
+    for Side { system, cluster, .. } in &*sides {
+        cluster.launch_all()?;
+        system.until_whole(cluster).await.context(system.name.clone())?;
     }
 
-    for (_, cluster, _) in &*sides {
-        let target = EtcdTarget::new(&cluster.urls(), Some(FEW_CONNECTIONS))?;
-        bellwether_load::fill(&target, plan.keys, VALUE_BYTES, FILL_CLIENTS * 4).await?;
+    sleep(REST).await;
+    let before = sides.iter().map(|side| CpuTime::of(&side.cluster.pids())).collect::<Result<Vec<_>>>()?;
+    sleep(plan.idle).await;
+    for (Side { cluster, round, .. }, before) in sides.iter_mut().zip(before) {
+        round.idle_cores = CpuTime::of(&cluster.pids())?.since(&before).div_duration_f64(plan.idle);
+        round.empty_mib = memory_mib(cluster)?;
     }
+
+    for side in sides {
+        side.client.fill(&side.cluster.urls())?;
+        sleep(REST).await;
+        side.round.filled_mib = memory_mib(&side.cluster)?;
+        if side.system.kind == Kind::ZooKeeper {
+            measure(side, &workload("", "put", CLIENTS), &Plan { window: plan.jit, ..*plan }).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn measure_loads(sides: &mut [Side<'_>], workloads: &[Workload], plan: &Plan) -> Result<()> {
     for workload in workloads {
-        for (name, cluster, round) in &mut *sides {
+        for side in sides.iter_mut().filter(|side| workload.runs_on(side.system.kind)) {
             sleep(REST).await;
-            let title = format!("{name}: {}", workload.title);
-            let measured = measure(cluster, workload, client, plan).await.context(title.clone())?;
+            let title = format!("{}: {}", side.system.name, workload.title);
+            let measured = measure(side, workload, plan).await.context(title.clone())?;
             let Measured { per_second, cpu_us, median_us, .. } = measured;
             eprintln!("{title}: {per_second:.0}/s, median {median_us} µs, {cpu_us:.0} µs of CPU time");
-            round.loads.push(measured);
-            cluster.check()?;
+            side.round.loads.insert(workload.title, measured);
+            side.cluster.check()?;
         }
     }
     Ok(())
@@ -190,34 +233,27 @@ struct Counted {
     first_error: Option<String>,
 }
 
-async fn measure(cluster: &Cluster, workload: &Workload, client: &Path, plan: &Plan) -> Result<Measured> {
+async fn measure(side: &Side<'_>, workload: &Workload, plan: &Plan) -> Result<Measured> {
+    let Side { system, cluster, client, .. } = side;
     // A single client would otherwise meet the leader in some rounds only.
     let mut urls = cluster.urls();
-    let leader = EtcdTarget::new(&urls, None)?.leader().await?;
+    let leader = system.leader(&urls).await?;
     urls.rotate_left(leader);
 
     let Workload { request, clients, connections, value_bytes, rate, .. } = workload;
-    let arguments = [
-        format!("-endpoints={}", urls.join(",")),
-        format!("-workload={request}"),
+    let flags = [
         format!("-clients={clients}"),
         format!("-connections={connections}"),
         format!("-value-bytes={value_bytes}"),
         format!("-rate={rate}"),
-        format!("-keys={}", plan.keys),
         format!("-warmup={:?}", plan.warmup),
         format!("-window={:?}", plan.window),
     ];
-    let started = Command::new(client).args(arguments).stdout(Stdio::piped()).spawn();
-    let mut child = started.with_context(|| format!("starting {}", client.display()))?;
-    let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
-    lines.next().context("the client ended in its warm-up")??;
+    let mut load = client.start(&urls, request, &flags)?;
     let before = CpuTime::of(&cluster.pids())?;
-    let last = lines.next().context("the client ended without a result")??;
+    let Counted { seconds, requests, median_us, p99_us, errors, first_error } = load.result()?;
     let cpu = CpuTime::of(&cluster.pids())?.since(&before);
-    child.wait()?;
 
-    let Counted { seconds, requests, median_us, p99_us, errors, first_error } = serde_json::from_str(&last)?;
     ensure!(errors == 0, "{errors} errors, such as: {}", first_error.unwrap_or_default());
     Ok(Measured {
         per_second: requests / seconds,

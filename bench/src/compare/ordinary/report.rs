@@ -1,27 +1,37 @@
-//! The page: for each system the median of the rounds, and its ratio to etcd with the spread of the rounds.
+//! The page: for each system the median of the rounds, and our ratio to it with the spread of the rounds.
 
 use anyhow::Result;
-use plotters::prelude::{BLUE, RED, SeriesLabelPosition};
+use plotters::prelude::{BLACK, BLUE, CYAN, MAGENTA, RED, RGBColor, SeriesLabelPosition};
 
-use super::{CLIENTS, Measured, Ordinary, Results, Round, VALUE_BYTES, Workload};
+use super::{CLIENTS, Measured, OUTAGES, Ordinary, Results, Round, VALUE_BYTES, Workload};
 use crate::chart::{Chart, Series};
 use crate::compare::page::{self, Page};
-use crate::compare::samples::median;
-use crate::compare::system::{BELLWETHER, ETCD, ETCD_QUOTA};
+use crate::compare::system::ETCD_QUOTA;
+use crate::compare::zookeeper::JVM_FLAGS;
 use crate::number::{count, number};
+
+const COLORS: [RGBColor; 5] = [BLUE, RED, BLACK, MAGENTA, CYAN];
 
 impl Page for Ordinary {
     fn markdown(&self, stem: Option<&str>) -> String {
+        let zookeeper = self.zookeeper_version.as_ref().map(|version| format!(" and ZooKeeper {version}"));
         let about = format!(
-            "Three nodes of `{}`, as a release build, and three of etcd {}, under load from etcd's own Go client. \
-            A ratio is the median of the rounds, followed by the lowest and the highest round.",
-            self.version, self.etcd_version,
+            "Three nodes of Bellwether, beside three of etcd {}{}. A ratio is Bellwether's figure divided by the one \
+            on its left: the median of the rounds, followed by the lowest and the highest round.",
+            self.etcd_version,
+            zookeeper.unwrap_or_default(),
         );
-        let head = page::head("Compared with etcd", "", &about, self.plan.quick, &self.machine);
+        let head = page::head("Compared with etcd and ZooKeeper", "", &about, &self.circumstances);
         let picture = stem.map(|stem| format!("![Median latency of puts by load]({stem}-latency.svg)\n\n"));
+
         let (at_rate, saturating) = (|load: &Workload| load.rate > 0, |load: &Workload| load.rate == 0);
-        let idle = self.row("idle cluster, per second", |round| round.idle_cores * 1e6);
+        let idle = self.row("idle cluster, per second", |round| Some(round.idle_cores * 1e6));
         let costs = self.rows(|_| true, |load| load.cpu_us).chain([idle]);
+        let gaps = OUTAGES.map(|(title, _)| self.row(title, |round| Some(round.gaps.get(title)? * 1000.0)));
+        let memory = [
+            self.row("without keys", |round| Some(round.empty_mib)),
+            self.row(&format!("with {} keys", count(self.plan.keys)), |round| Some(round.filled_mib)),
+        ];
         [
             format!("{head}\n\n"),
             page::table(&self.header("Median latency, µs"), self.rows(at_rate, |load| load.median_us)),
@@ -32,29 +42,34 @@ impl Page for Ordinary {
                 self.rows(saturating, |load| load.per_second),
             ),
             page::table(&self.header("CPU time of all nodes per request, µs"), costs),
+            page::table(&self.header("Time without an accepted write, ms"), gaps),
+            page::table(&self.header("Memory of the largest node, MiB"), memory),
             self.method(),
         ]
         .concat()
     }
 
     fn pictures(&self) -> Result<Vec<(&'static str, String)>> {
-        let series = |name, color, system| Series { name, color, points: self.put_latencies(system) };
-        let (ours, theirs) = (&self.systems[0], &self.systems[self.systems.len() - 1]);
+        let series = self.systems.iter().zip(COLORS.into_iter().cycle()).map(|(system, color)| Series {
+            name: &system.name,
+            color,
+            points: self.put_latencies(system),
+        });
         let chart = Chart {
             title: "Median latency of a put, ms",
             along: "puts per second",
             range: 150.0..3000.0,
             legend: SeriesLabelPosition::UpperLeft,
         };
-        Ok(vec![("latency", chart.draw(&[series(BELLWETHER, BLUE, ours), series(ETCD, RED, theirs)])?)])
+        Ok(vec![("latency", chart.draw(&series.collect::<Vec<_>>())?)])
     }
 }
 
 impl Ordinary {
     fn header(&self, title: &str) -> String {
-        let ours = &self.systems[..self.systems.len() - 1];
-        let names: String = ours.iter().map(|system| format!(" {} | ratio |", system.name)).collect();
-        format!("## {title}\n\n| |{names} etcd |\n|---|{}---:|", "---:|---:|".repeat(ours.len()))
+        let (ours, others) = self.systems.split_first().expect("this version is always measured");
+        let names: String = others.iter().map(|system| format!(" {} | ratio |", system.name)).collect();
+        format!("## {title}\n\n| | {} |{names}\n|---|---:|{}", ours.name, "---:|---:|".repeat(others.len()))
     }
 
     fn rows(
@@ -62,26 +77,27 @@ impl Ordinary {
         is_wanted: fn(&Workload) -> bool,
         figure: fn(&Measured) -> f64,
     ) -> impl Iterator<Item = Vec<String>> {
-        let workloads = self.workloads.iter().enumerate().filter(move |(_, workload)| is_wanted(workload));
-        workloads.map(move |(at, workload)| self.row(workload.title, |round| figure(&round.loads[at])))
+        let titles = self.workloads.iter().filter(move |workload| is_wanted(workload)).map(|it| it.title);
+        titles.map(move |title| self.row(title, |round| round.loads.get(title).map(figure)))
     }
 
     /// The median in milliseconds at each fixed rate.
     fn put_latencies(&self, system: &Results) -> Vec<(f64, f64)> {
-        let point = |(at, workload): (usize, &Workload)| {
-            let medians: Vec<f64> = system.rounds.iter().map(|round| round.loads[at].median_us).collect();
+        let point = |workload: &Workload| {
+            let loads = system.rounds.iter().filter_map(|round| round.loads.get(workload.title));
+            let medians: Vec<f64> = loads.map(|load| load.median_us).collect();
             Some((workload.rate.into(), median(&medians)? / 1000.0))
         };
-        let puts = self.workloads.iter().enumerate().filter(|(_, it)| it.request == "put" && it.rate > 0);
-        puts.filter_map(point).collect()
+        self.workloads.iter().filter(|it| it.request == "put" && it.rate > 0).filter_map(point).collect()
     }
 
-    fn row(&self, title: &str, figure: impl Fn(&Round) -> f64) -> Vec<String> {
-        let of_system = self.systems.iter().map(|system| system.rounds.iter().map(&figure).collect());
-        let mut values: Vec<Vec<f64>> = of_system.collect();
-        let etcd = values.pop().unwrap_or_default();
-        let ours = values.iter().flat_map(|ours| [number(median(ours), 0), ratios(ours, &etcd)]);
-        [title.to_owned()].into_iter().chain(ours).chain([number(median(&etcd), 0)]).collect()
+    /// A system has a figure in all of its rounds, or in none.
+    fn row(&self, title: &str, figure: impl Fn(&Round) -> Option<f64>) -> Vec<String> {
+        let values = |system: &Results| system.rounds.iter().filter_map(&figure).collect::<Vec<_>>();
+        let ours = values(&self.systems[0]);
+        let others = self.systems[1..].iter().map(values);
+        let others = others.flat_map(|theirs| [number(median(&theirs), 0), ratios(&ours, &theirs)]);
+        [title.to_owned(), number(median(&ours), 0)].into_iter().chain(others).collect()
     }
 
     fn method(&self) -> String {
@@ -91,18 +107,33 @@ impl Ordinary {
             after the other, for {window} s after a warm-up, and each round begins with another system.\n\
             - All settings are the defaults, so a write is acknowledged when a majority has fsynced it. Only etcd's \
             quota is raised, with `{ETCD_QUOTA}`.\n\
-            - The [client](../client/main.go) shares the cores with the nodes, and limits the throughput of the faster \
+            - ZooKeeper has the timeouts of its sample configuration, and runs with `{jvm}`. It is first loaded for \
+            {jit} s, for its JIT compiler. It has no linearizable read, and keeps no history of its keys.\n\
+            - The [client](../client/main.go) uses etcd's own Go library for Bellwether and etcd, and the lighter \
+            `go-zookeeper/zk` for ZooKeeper. It shares the cores with the nodes, and limits the throughput of a fast \
             system. CPU time per request is therefore the fairer measure. It is the user and system time of the three \
             nodes.\n\
             - At a fixed rate, requests arrive at random times on {CLIENTS} connections, without waiting for each other. \
             Latency counts from the scheduled time.\n\
             - Unless a row says otherwise, values have {VALUE_BYTES} bytes and each client has its own connection. \
-            Connections go to all nodes in turn, beginning with the leader. A request that fails ends the run.\n",
+            Connections go to all nodes in turn, beginning with the leader. A request that fails ends the run.\n\
+            - During an outage, each of the other two nodes gets a write every 5 ms. The table has the longest time \
+            between two that were accepted. Memory is `VmRSS`, before any workload.\n",
             rounds = self.plan.rounds,
             keys = count(self.plan.keys),
             window = self.plan.window.as_secs(),
+            jvm = JVM_FLAGS.join(" "),
+            jit = self.plan.jit.as_secs(),
         )
     }
+}
+
+fn median(values: &[f64]) -> Option<f64> {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    // With an odd number, both are the same one.
+    let (lower, upper) = (sorted.len().checked_sub(1)? / 2, sorted.len() / 2);
+    Some(sorted[lower].midpoint(sorted[upper]))
 }
 
 /// The median and the extremes of the ratios within each round.
@@ -111,8 +142,9 @@ fn ratios(ours: &[f64], theirs: &[f64]) -> String {
     ratios.sort_by(f64::total_cmp);
     let middle = number(median(&ratios), 2);
     match ratios[..] {
+        [] => middle,
+        [_] => format!("**{middle}**"),
         [lowest, .., highest] => format!("**{middle}** ({lowest:.2}–{highest:.2})"),
-        _ => format!("**{middle}**"),
     }
 }
 
@@ -120,36 +152,61 @@ fn ratios(ours: &[f64], theirs: &[f64]) -> String {
 mod tests {
     use super::super::{Plan, at_rate, workload};
     use super::*;
+    use crate::compare::page::Circumstances;
     use crate::probe::machine::Machine;
 
     #[test]
     fn ratios_are_taken_within_each_round() {
-        let system = |name: &str, rates: [f64; 3]| {
-            let load =
-                |per_second| Measured { per_second, cpu_us: 50.0, median_us: 6e6 / per_second, p99_us: 1.0 };
-            let round = |per_second| Round { idle_cores: 0.01, loads: vec![load(per_second); 2] };
+        let workloads = vec![workload("put, 1 client", "put", 1), at_rate("get, 600 per second", "get", 600)];
+        let system = |name: &str, has: usize, rates: [f64; 3]| {
+            let round = |per_second| {
+                let load = Measured { per_second, cpu_us: 50.0, median_us: 6e6 / per_second, p99_us: 1.0 };
+                let loads = workloads[..has].iter().map(|workload| (workload.title, load)).collect();
+                Round {
+                    idle_cores: 0.01,
+                    loads,
+                    gaps: [(OUTAGES[0].0, 150.0 / per_second)].into(),
+                    ..Round::default()
+                }
+            };
             Results { name: name.to_owned(), rounds: rates.map(round).into() }
         };
+        let systems = vec![
+            system("Bellwether", 2, [3000.0, 1000.0, 8000.0]),
+            system("etcd", 2, [1000.0, 500.0, 2000.0]),
+            system("ZooKeeper", 1, [3000.0, 2000.0, 4000.0]),
+        ];
         let results = Ordinary {
             plan: Plan::new(false, None),
-            machine: Machine { cores: 2, memory_gib: 4, kernel: "6.1.0".into() },
+            circumstances: Circumstances {
+                version: "bellwether 0.4.0".into(),
+                quick: false,
+                machine: Machine::here(),
+            },
             etcd_version: "3.7.3".into(),
-            version: "bellwether 0.4.0".into(),
-            workloads: vec![workload("put, 1 client", "put", 1), at_rate("put, 600 per second", "put", 600)],
-            systems: vec![
-                system("Bellwether", [3000.0, 1000.0, 8000.0]),
-                system("c134f28", [1000.0, 500.0, 2000.0]),
-                system("etcd", [1000.0, 500.0, 2000.0]),
-            ],
+            zookeeper_version: Some("3.9.6".into()),
+            workloads,
+            systems,
         };
+
         let text = results.markdown(None);
         for line in [
-            "| | Bellwether | ratio | c134f28 | ratio | etcd |",
-            "| put, 1 client | 3,000 | **3.00** (2.00–4.00) | 1,000 | **1.00** (1.00–1.00) | 1,000 |",
-            "| put, 600 per second | 2,000 | **0.33** (0.25–0.50) |",
+            "| | Bellwether | etcd | ratio | ZooKeeper | ratio |",
+            "| put, 1 client | 3,000 | 1,000 | **3.00** (2.00–4.00) | 3,000 | **1.00** (0.50–2.00) |",
+            "| get, 600 per second | 2,000 | 6,000 | **0.33** (0.25–0.50) | – | – |",
             "| idle cluster, per second | 10,000 |",
+            "| leader killed (SIGKILL) | 50 | 150 |",
+            "`bellwether 0.4.0`",
         ] {
             assert!(text.contains(line), "{line} is missing in\n{text}");
         }
+    }
+
+    #[test]
+    fn the_median_of_an_even_number_lies_between_two_values() {
+        assert_eq!(
+            [median(&[]), median(&[5.0, 1.0, 3.0]), median(&[4.0, 1.0])],
+            [None, Some(3.0), Some(2.5)]
+        );
     }
 }

@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::heavy::fill;
 use super::heavy::observer::{Observer, Seen};
-use super::round::memory_mib;
+use super::page::Circumstances;
 use super::{Compare, accepted};
 use crate::probe::disk::allocated_bytes;
-use crate::probe::machine::Machine;
+use crate::probe::memory::memory_mib;
 
 const SIZES: [u64; 2] = [1_000_000, 10_000_000];
 const QUICK_SIZES: [u64; 2] = [10_000, 100_000];
@@ -38,8 +38,7 @@ const REST: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 pub struct Scale {
-    quick: bool,
-    machine: Machine,
+    circumstances: Circumstances,
     sizes: Vec<Size>,
     watches: Vec<watches::Measured>,
 }
@@ -76,7 +75,7 @@ pub async fn run(compare: &Compare) -> Result<Scale> {
     for keys in keys {
         sizes.push(measure(&cluster()?, *keys).await.with_context(|| format!("{keys} keys"))?);
     }
-    Ok(Scale { quick: compare.quick, machine: Machine::here(), sizes, watches })
+    Ok(Scale { circumstances: compare.circumstances()?, sizes, watches })
 }
 
 /// Starts the first node alone, and waits until it accepts a write.

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::{Cluster, node_name};
-use crate::{empty_dir, free_ports};
+use crate::free_ports;
 
 /// The version that the program reports, such as 3.7.3.
 pub fn etcd_version(program: &Path) -> Result<String> {
@@ -18,7 +18,7 @@ pub fn etcd_version(program: &Path) -> Result<String> {
 }
 
 /// The parts of the members' command lines that Bellwether's nodes do not have.
-pub(super) struct Flags {
+struct Flags {
     peer_ports: Vec<u16>,
     more: Vec<String>,
 }
@@ -27,13 +27,12 @@ impl Cluster {
     /// Prepares this number of etcd's members in `dir`, with these additional flags.
     pub fn etcd(program: &Path, dir: &Path, members: usize, flags: &[&str]) -> Result<Self> {
         let names = (1..=members).map(|number| format!("etcd-{number}")).collect();
-        let mut cluster = Self::prepare(program.to_owned(), empty_dir(dir)?, names, &[]);
         let more = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        cluster.etcd = Some(Flags { peer_ports: free_ports(members.try_into()?), more });
-        Ok(cluster)
+        let flags = Flags { peer_ports: free_ports(members.try_into()?), more };
+        Self::other(program, dir, names, move |cluster, i| Ok(cluster.etcd_command(i, &flags)))
     }
 
-    pub(super) fn etcd_command(&self, i: usize, flags: &Flags) -> Command {
+    fn etcd_command(&self, i: usize, flags: &Flags) -> Command {
         let peer_url = |j: usize| self.url_at(flags.peer_ports[j]);
         let initial: Vec<_> = (0..self.len()).map(|j| format!("{}={}", self.name(j), peer_url(j))).collect();
         let mut command = Command::new(&self.program);

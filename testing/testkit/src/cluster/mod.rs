@@ -1,4 +1,4 @@
-//! A cluster of real processes on this machine, of Bellwether or of [`etcd`].
+//! A cluster of real processes on this machine, of Bellwether or of another program, such as [`etcd`].
 //!
 //! A [`Cluster`] owns its processes and its directory. When it is dropped, the processes are killed and the
 //! data is deleted. This file starts and signals processes, and returns errors, because a benchmark's release
@@ -29,6 +29,9 @@ pub const NODES: usize = 3;
 /// like a lost leader. Tests of failover do not measure time.
 const LONG_ELECTION_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "1000");
 
+/// Gives the command line of one node of another program.
+type CommandOf = dyn Fn(&Cluster, usize) -> Result<Command> + Send + Sync;
+
 struct Node {
     name: String,
     port: AtomicU16,
@@ -40,8 +43,8 @@ pub struct Cluster {
     /// Declared before `dir`, so that the processes end before their data is deleted.
     nodes: Vec<Node>,
     program: PathBuf,
-    /// Set if the program is etcd.
-    etcd: Option<etcd::Flags>,
+    /// Set if the program is not Bellwether.
+    other: Option<Box<CommandOf>>,
     /// Settings that all nodes share, in addition to those with their names and addresses.
     env: Vec<(String, String)>,
     /// The limit of open files for each process, if the test sets one.
@@ -63,12 +66,24 @@ impl Cluster {
         Ok(Self::prepare(program.to_owned(), empty_dir(dir)?, (0..NODES).map(node_name).collect(), env))
     }
 
+    /// Prepares nodes of another program in `dir`, with these names.
+    pub fn other(
+        program: &Path,
+        dir: &Path,
+        names: Vec<String>,
+        command_of: impl Fn(&Self, usize) -> Result<Command> + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let mut cluster = Self::prepare(program.to_owned(), empty_dir(dir)?, names, &[]);
+        cluster.other = Some(Box::new(command_of));
+        Ok(cluster)
+    }
+
     fn prepare(program: PathBuf, dir: TempDir, names: Vec<String>, env: &[(&str, &str)]) -> Self {
         let ports = free_ports(names.len().try_into().expect("a small cluster"));
         let node = |(name, port): (String, u16)| Node { name, port: port.into(), process: Mutex::new(None) };
         let nodes = names.into_iter().zip(ports).map(node).collect();
         let env = env.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Self { nodes, program, etcd: None, env, max_files: None, tls: None, dir }
+        Self { nodes, program, other: None, env, max_files: None, tls: None, dir }
     }
 
     /// Limits the open files of each process.
@@ -178,8 +193,8 @@ impl Cluster {
 
     /// Starts the process of a node, for the first time or again, without waiting for an answer.
     pub fn launch(&self, i: usize) -> Result<()> {
-        let command = match &self.etcd {
-            Some(flags) => self.etcd_command(i, flags),
+        let command = match &self.other {
+            Some(command_of) => command_of(self, i)?,
             None => self.command(&self.program, &self.env_of(i)),
         };
         self.launch_by(i, command)
