@@ -13,6 +13,9 @@ use tokio::time::{Instant, sleep};
 /// The pause before the next attempt to reach a node.
 const AGAIN: Duration = Duration::from_millis(200);
 
+/// Long enough to reach a node that has just started, and to get its events, which it sends ten times a second.
+const CATCH_UP: Duration = Duration::from_millis(400);
+
 pub struct Recording {
     lines: Arc<Lines>,
     _listening: JoinSet<()>,
@@ -44,6 +47,12 @@ impl Recording {
     /// Records a line of the lesson's text.
     pub fn say(&self, line: &str) {
         self.lines.add(json!({"say": line}));
+    }
+
+    /// Waits for the events that have happened so far. A step takes milliseconds, so otherwise the next text would
+    /// come before them, and a node that the next step kills would take its own with it.
+    pub async fn catch_up(&self) {
+        sleep(CATCH_UP).await;
     }
 
     /// All that has been recorded, as one JSON object per line.

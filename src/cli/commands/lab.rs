@@ -234,9 +234,14 @@ async fn play_steps(
 ) -> Result<(), Failure> {
     let (workload, _working) = Workload::start(client.clone());
     let mut player = Player::new(cluster.data_dir().join(SOCKET), client, workload);
+    let recording = narrator.recording;
     let mut play = async |step: &LessonStep| {
         let log = || format!("the last log lines of the cluster:\n{}", cluster.log());
-        player.play_and_explain(step).await.map_err(|why| Failure::error(why).hint(log()))
+        let played = player.play_and_explain(step).await;
+        if let Some(recording) = recording {
+            recording.catch_up().await;
+        }
+        played.map_err(|why| Failure::error(why).hint(log()))
     };
 
     narrator.say(&lesson.title)?;
