@@ -49,7 +49,8 @@ def test_partition(page, cluster):
     page.get_by_role("button", name=f"Isolate {cluster.leader()}").click()
     page.get_by_role("link", name="Cluster").click()
     expect(page.get_by_role("heading", level=1)).to_have_text(re.compile("not all members follow$"))
-    page.wait_for_timeout(3000)
+    # The picture shows an election much slower than it happens.
+    page.wait_for_timeout(10_000)
     take(page, "partition")
 
 
