@@ -8,6 +8,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -58,7 +59,7 @@ func request(to store, client int) func() error {
 	value := randomValue()
 	switch *workload {
 	case "put":
-		return func() error { return to.put(key(rand.IntN(*keys)), value) }
+		return func() error { return to.put(context.Background(), key(rand.IntN(*keys)), value) }
 	case "swap":
 		return to.swapper(key(client), value)
 	case "get":

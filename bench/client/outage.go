@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +12,11 @@ import (
 
 // The time between two writes to one node, which is the resolution of a gap.
 const step = 5 * time.Millisecond
+
+// Writes that were lost with the leader would otherwise pile up on the connection.
+const giveUp = 500 * time.Millisecond
+
+const recoveryLimit = time.Minute
 
 // outage writes to each node until standard input ends, and returns the longest time without an accepted write.
 // It prints one line when the warm-up is over.
@@ -35,8 +41,15 @@ func outage(nodes []string) map[string]any {
 	fmt.Println("measuring")
 	_, _ = io.Copy(io.Discard, os.Stdin)
 
-	lock.Lock()
-	return map[string]any{"gap_seconds": max(longest, time.Since(last)).Seconds(), "recovered": time.Since(last) < *warmup/2}
+	// A gap that is still open counts with its whole length.
+	for ended := time.Now(); ; time.Sleep(step) {
+		lock.Lock()
+		gap, recovered := longest, last.After(ended)
+		lock.Unlock()
+		if recovered || time.Since(ended) > recoveryLimit {
+			return map[string]any{"gap_seconds": gap.Seconds(), "recovered": recovered}
+		}
+	}
 }
 
 func keepWriting(node string, accepted func()) {
@@ -48,7 +61,9 @@ func keepWriting(node string, accepted func()) {
 			to, broken = connect(node), new(atomic.Bool)
 		}
 		go func(to store, broken *atomic.Bool) {
-			if to.put(key(0), "1") == nil {
+			ctx, cancel := context.WithTimeout(context.Background(), giveUp)
+			defer cancel()
+			if to.put(ctx, key(0), "1") == nil {
 				accepted()
 			} else {
 				broken.Store(true)

@@ -20,7 +20,8 @@ const sessionTimeout = 30 * time.Second
 type store interface {
 	// create makes this number of keys in one transaction.
 	create(first, count int, value string) error
-	put(key, value string) error
+	// put ignores the context with ZooKeeper, whose client cannot give up a request.
+	put(ctx context.Context, key, value string) error
 	// swapper returns a compare-and-swap for a key that nobody else writes.
 	swapper(key, value string) func() error
 	// read is linearizable, and fails unless it gets all rows.
@@ -55,8 +56,8 @@ func (s etcd) create(first, count int, value string) error {
 	return err
 }
 
-func (s etcd) put(key, value string) error {
-	_, err := s.client.Put(context.Background(), key, value)
+func (s etcd) put(ctx context.Context, key, value string) error {
+	_, err := s.client.Put(ctx, key, value)
 	return err
 }
 
@@ -108,7 +109,7 @@ func (s zooKeeper) create(first, count int, value string) error {
 	return err
 }
 
-func (s zooKeeper) put(key, value string) error {
+func (s zooKeeper) put(_ context.Context, key, value string) error {
 	_, err := s.connection.Set("/"+key, []byte(value), anyVersion)
 	return err
 }
