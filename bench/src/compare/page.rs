@@ -29,7 +29,7 @@ pub trait Page: Serialize {
     }
 }
 
-/// What was measured, and where.
+/// The version and the machine of a run.
 #[derive(Debug, Serialize)]
 pub struct Circumstances {
     /// The output of `bellwether --version`, which has the commit.

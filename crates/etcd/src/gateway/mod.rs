@@ -4,8 +4,8 @@
 //! services: [`json`] turns the JSON into the call's message by the names in the descriptors, and [`call`]
 //! sends the message through the services' router. Each message of the answer becomes JSON again. Bytes are
 //! base64, 64-bit numbers are strings, and fields without a value are left out. A stream answers with one
-//! JSON object per line, each under `result`. A [`long_range`] is sent while it is read. Calls whose clients send several requests also work over a
-//! WebSocket (`server/websocket.rs`).
+//! JSON object per line, each under `result`. A [`long_range`] is sent while it is read. Calls whose clients
+//! send several requests also work over a WebSocket (`server/websocket.rs`).
 
 mod call;
 mod document;

@@ -115,7 +115,7 @@ impl Identity {
         ancestors
     }
 
-    /// Whether there are twice as many runs as an accepted one needs. So few starts pay for another sync.
+    /// Whether it is time to forget runs. That waits for twice as many as needed, so few starts pay for a sync.
     pub fn has_old_runs(&self) -> bool {
         self.nonces.len() > 2 * ACCEPTED_RUNS_KEPT
     }
