@@ -1,4 +1,5 @@
-//! Reads the frames of an HTTP/2 client before the h2 crate does, for two things that h2 leaves open.
+//! Reads the frames of an HTTP/2 client before the h2 crate does, for two things that h2 leaves open, and
+//! for [`probes`](super::probes).
 //!
 //! **Floods.** Every PING and SETTINGS frame has to be answered, and h2 answers them without an end.
 //! A client may send many while it receives data, to measure the connection. Without data they are a
@@ -22,6 +23,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::probes::Probes;
+
 /// PING and SETTINGS frames that a client may send within [`CONTROL_PERIOD`] while it receives nothing
 /// else. A client that measures the connection sends one for each round trip.
 const MAX_CONTROL_FRAMES: usize = 10_000;
@@ -35,7 +38,9 @@ const HEAD_BYTES: usize = 9;
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const CONTINUATION: u8 = 9;
 const ACK: u8 = 0x1;
+const END_HEADERS: u8 = 0x4;
 const PADDED_OR_PRIORITY: u8 = 0x28;
 
 /// HPACK bytes: a literal field that enters the dynamic table, named by its place in the static table.
@@ -53,12 +58,16 @@ pub struct Frames {
     control_frames: usize,
     counting_since: Option<Instant>,
     written_since: usize,
+    probes: Probes,
 }
 
 impl Frames {
     /// Looks at bytes that have arrived, and may change them. An error ends the connection.
     pub fn read(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
+            if self.has_room_for_ping() {
+                self.probes.read(bytes);
+            }
             let wanted = if self.payload_left > 0 { self.payload_left } else { HEAD_BYTES - self.head_read };
             let (part, rest) = bytes.split_at_mut(wanted.min(bytes.len()));
             if self.payload_left > 0 {
@@ -76,9 +85,22 @@ impl Frames {
         Ok(())
     }
 
-    /// Counts bytes that were sent to the client.
-    pub fn wrote(&mut self, bytes: usize) {
+    /// Counts bytes that were sent to the client. Returns true if they have made a probe due.
+    pub fn wrote(&mut self, bytes: usize) -> bool {
         self.written_since = self.written_since.saturating_add(bytes);
+        self.probes.wrote(bytes)
+    }
+
+    /// Returns true if the probe that was held back must be the next frame that h2 reads.
+    pub fn take_due_probe(&mut self) -> bool {
+        self.has_room_for_ping() && self.probes.take_due()
+    }
+
+    /// Whether a frame has just ended, and no header block is open (RFC 9113, section 4.3).
+    fn has_room_for_ping(&self) -> bool {
+        let [_, _, _, kind, flags, ..] = self.head;
+        let is_in_block = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
+        self.head_read == 0 && self.payload_left == 0 && !is_in_block
     }
 
     fn begin_payload(&mut self) -> io::Result<()> {

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::activity::Activity;
 use super::frames::Frames;
+use super::probes::PROBE;
 use bellwether_base::env::net::{BoxStream, MEMBER_PREFACE};
 use bellwether_base::env::tls::{self, Tls, TlsPeer};
 use bellwether_base::metrics::{Counted, Metrics};
@@ -35,7 +36,7 @@ pub enum Greeting {
 pub struct Watched {
     stream: Counted<BoxStream>,
     activity: Arc<Activity>,
-    /// Bytes that were read to find out the protocol, and that must be read again.
+    /// Bytes that must be read again: those that showed the protocol, or a probe that was held back.
     first: BytesMut,
     /// Set only for clients that speak HTTP/2.
     frames: Option<Frames>,
@@ -99,9 +100,10 @@ impl Watched {
         Ok(begins)
     }
 
-    fn wrote(&mut self, bytes: usize) -> usize {
-        if let Some(frames) = &mut self.frames {
-            frames.wrote(bytes);
+    fn wrote(&mut self, bytes: usize, cx: &Context<'_>) -> usize {
+        if self.frames.as_mut().is_some_and(|frames| frames.wrote(bytes)) {
+            // One task reads and writes. It has a probe to read now, even if the client sends nothing.
+            cx.waker().wake_by_ref();
         }
         bytes
     }
@@ -119,6 +121,9 @@ impl AsyncRead for Watched {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.frames.as_mut().is_some_and(Frames::take_due_probe) {
+            self.first.extend_from_slice(&PROBE);
+        }
         if !self.first.is_empty() {
             let count = self.first.len().min(buf.remaining());
             buf.put_slice(&self.first.split_to(count));
@@ -140,7 +145,7 @@ impl AsyncRead for Watched {
 impl AsyncWrite for Watched {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
-        Poll::Ready(Ok(self.wrote(written)))
+        Poll::Ready(Ok(self.wrote(written, cx)))
     }
 
     fn poll_write_vectored(
@@ -149,7 +154,7 @@ impl AsyncWrite for Watched {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?;
-        Poll::Ready(Ok(self.wrote(written)))
+        Poll::Ready(Ok(self.wrote(written, cx)))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -6,7 +6,7 @@
 //!
 //! - [`connection`] runs a connection on the right thread.
 //! - [`activity`] knows what a connection is doing, and its deadline.
-//! - [`frames`] checks the frames of HTTP/2 clients.
+//! - [`frames`] checks the frames of HTTP/2 clients, and [`probes`] holds some of their pings back.
 //! - [`websocket`] turns WebSockets into requests.
 //!
 //! `axum::serve` would not do, because it has no timers and no limits. Ours are in [`bellwether_api::limits`].
@@ -26,6 +26,7 @@ mod frames;
 mod greeting;
 mod http2;
 mod leftover;
+mod probes;
 mod reply;
 mod reserve;
 #[cfg(test)]

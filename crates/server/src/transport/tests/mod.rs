@@ -1,5 +1,6 @@
 //! Tests the server over real sockets, with a small application.
 
+mod probes;
 mod stopping;
 
 use axum::Router;
