@@ -179,9 +179,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let at = from_raft_id(entry.log_id);
             // A majority may have the entry before this node's own disk has it. If this node showed it and
             // then lost it in a crash, its local reads would go back in time.
-            let is_durable = self.log.durable_id().is_some_and(|durable| durable.index >= at.index);
-            if !is_durable && !is_planted(Bug::ShownBeforeDurable) {
-                self.log.flush().await?;
+            if !is_planted(Bug::ShownBeforeDurable) {
+                self.log.until_durable(at.index).await?;
             }
             let replies = self.apply_payload(at, entry.payload, responder.is_some()).await?;
             self.applied.send_replace(Some(at));

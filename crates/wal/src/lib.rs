@@ -211,6 +211,19 @@ impl Log {
         self.change_and_wait(LogState::flush).await
     }
 
+    /// Returns when the entry at `index` is durable, or at once if the log does not hold it. Unlike [`Log::flush`],
+    /// this causes no write, and waits for no later one.
+    pub async fn until_durable(&self, index: LogIndex) -> io::Result<()> {
+        let done = {
+            let mut state = self.0.state.lock();
+            let Some(frame) = state.unwritten_frame(index) else { return Ok(()) };
+            let (waiter, done) = waiter();
+            state.wait_for_frame(frame, waiter)?;
+            done
+        };
+        done.await
+    }
+
     pub fn vote(&self) -> Option<Vote> {
         self.0.state.lock().contents.vote()
     }
@@ -292,11 +305,9 @@ impl Log {
         &self,
         change: impl FnOnce(&mut LogState, Flushed) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (sender, done) = oneshot::channel();
-        // If the caller has stopped waiting, nobody needs the result.
-        let waiter: Flushed = Box::new(move |result| drop(sender.send(result)));
+        let (waiter, done) = waiter();
         self.change(|state| change(state, waiter))?;
-        done.await.unwrap_or_else(|_| Err(worker_ended()))
+        done.await
     }
 
     fn wake(&self) -> io::Result<()> {
@@ -327,6 +338,14 @@ impl Log {
             }
         });
     }
+}
+
+/// A callback, and the future of its result.
+fn waiter() -> (Flushed, impl Future<Output = io::Result<()>>) {
+    let (sender, done) = oneshot::channel();
+    // If the caller has stopped waiting, nobody needs the result.
+    let waiter: Flushed = Box::new(move |result| drop(sender.send(result)));
+    (waiter, async { done.await.unwrap_or_else(|_| Err(worker_ended())) })
 }
 
 fn worker_ended() -> io::Error {

@@ -108,6 +108,8 @@ pub(super) struct LogState {
     /// The number for the next batch that gets a record.
     next_frame: u64,
     pending: VecDeque<LogBatch>,
+    /// Callbacks that wait for one frame, by its number. The worker may have taken that frame's batch already.
+    frame_waiters: Vec<(u64, Flushed)>,
     /// True while the newest committed mark is in no batch.
     committed_waits: bool,
     /// True while a timer runs for the committed mark. If no batch comes in time, the mark is written alone.
@@ -134,6 +136,7 @@ impl LogState {
             frames,
             segments,
             pending: VecDeque::new(),
+            frame_waiters: Vec::new(),
             committed_waits: false,
             lingering: false,
             committed_is_due: false,
@@ -294,6 +297,21 @@ impl LogState {
         Ok(())
     }
 
+    /// The frame of an entry that the log holds, unless that frame is on disk.
+    pub fn unwritten_frame(&self, index: LogIndex) -> Option<u64> {
+        self.contents.slot(index).map(|slot| slot.frame).filter(|frame| *frame >= self.frames.end())
+    }
+
+    pub fn wait_for_frame(&mut self, frame: u64, waiter: Flushed) -> io::Result<()> {
+        self.check()?;
+        debug_assert!(
+            (self.frames.end()..self.next_frame).contains(&frame),
+            "frame {frame} is not on its way"
+        );
+        self.frame_waiters.push((frame, waiter));
+        Ok(())
+    }
+
     fn record(&mut self, put: impl FnOnce(&mut Vec<u8>), waiter: Option<Flushed>) {
         let position = self.open_batch();
         self.number_frame(position);
@@ -327,7 +345,8 @@ impl LogState {
         Work::Nothing
     }
 
-    /// Notes that a batch is durable. Returns the numbers of the segments that can be removed.
+    /// Notes that a batch is durable, and adds all who wait for its frame to its waiters. Returns the numbers of
+    /// the segments that can be removed.
     pub fn finish(&mut self, batch: &mut LogBatch, place: Option<FramePlace>) -> Vec<u64> {
         self.busy_since = Some(Instant::now());
         if batch.buffer.capacity() <= MAX_RECYCLED_BYTES {
@@ -337,6 +356,9 @@ impl LogState {
         // Votes and entries are one sequence, so a durable vote proves that everything before it is durable.
         assert_eq!(batch.frame, Some(self.frames.end()), "frames become durable in their order");
         self.frames.push(place);
+        let waiters = self.frame_waiters.extract_if(.., |(frame, _)| Some(*frame) == batch.frame);
+        batch.waiters.extend(waiters.map(|(_, waiter)| waiter));
+
         if let Some(segment) = self.segments.get_mut(&place.segment) {
             segment.top = segment.top.max(batch.top);
         }
@@ -361,7 +383,8 @@ impl LogState {
     /// Ends the log. Returns the callbacks of all changes that will never be written.
     pub fn fail(&mut self, failure: Failure) -> Vec<Flushed> {
         self.failure.get_or_insert(failure);
-        self.pending.drain(..).flat_map(|batch| batch.waiters).collect()
+        let for_frames = self.frame_waiters.drain(..).map(|(_, waiter)| waiter);
+        self.pending.drain(..).flat_map(|batch| batch.waiters).chain(for_frames).collect()
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use bellwether_base::env::File;
+use bellwether_base::env::failing_disk::{Armed, DiskFaults, FailingDisk, Fault};
 use bellwether_base::env::fake_disk::FakeDisk;
 
 /// So small that a few appends need the next segment.
@@ -116,6 +117,40 @@ fn changes_during_a_sync_share_the_next_one() {
         log.save_vote(vote(1)).await.expect("vote");
         let after = disk.stats();
         assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
+    });
+}
+
+#[test]
+fn the_wait_for_an_entry_causes_no_write_and_ends_before_later_ones() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let log = open(&disk).expect("open");
+        log.flush().await.expect("flush");
+        let syncs = disk.stats().syncs;
+
+        // The mark waits for a frame, which a flush would write for it.
+        log.append(entries(1, 0..1, 8), Box::new(drop)).expect("append");
+        log.save_committed(Some(id(1, 0))).expect("mark");
+        log.until_durable(0).await.expect("durable");
+        assert_eq!((log.durable_id(), disk.stats().syncs), (Some(id(1, 0)), syncs + 1));
+
+        log.append(entries(1, 1..2, 8), Box::new(drop)).expect("append");
+        log.until_durable(0).await.expect("durable");
+        assert_eq!(log.durable_id(), Some(id(1, 0)));
+    });
+}
+
+#[test]
+fn the_wait_for_an_entry_fails_with_its_write() {
+    simulate(async {
+        let faults = DiskFaults::default();
+        let disk = Arc::new(FailingDisk::new(Arc::new(FakeDisk::new()), faults.clone()));
+        let log = Log::open(disk, &TASKS, OPTIONS, Arc::default()).expect("open");
+        faults.arm(Some(Armed { fault: Fault::Sync, path: ".seg".to_owned() }));
+
+        log.append(entries(1, 0..1, 8), Box::new(drop)).expect("append");
+        assert!(log.until_durable(0).await.is_err(), "it waited during the write");
+        assert!(log.until_durable(0).await.is_err(), "it came afterwards");
     });
 }
 
