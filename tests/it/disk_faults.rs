@@ -12,7 +12,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, Settings, Workload, eventually, others,
+    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
+    others, wait_disk_struck,
 };
 
 /// The size has room for the table, a few segments of the log, and the reserve.
@@ -436,11 +437,7 @@ async fn a_leader_goes_on_while_it_cannot_write_down_a_member_s_start() {
     let restarted = others(leader)[0];
     cluster.kill9(restarted);
     cluster.start(restarted).await;
-    eventually(PATIENCE, || async {
-        let disk = cluster.get(leader, "/v1/lab/disk").await.json();
-        if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
-    })
-    .await;
+    wait_disk_struck(cluster, leader).await;
 
     cluster.put(leader, "/key/a", "1").await.expect(200);
     assert_eq!(cluster.status(leader).await.expect("it answers")["term"], term);
@@ -464,6 +461,44 @@ async fn a_follower_shows_nothing_that_its_own_disk_does_not_have() {
     let newest = cluster.get(follower, "/key/a?consistency=linearizable&timeout=1s").await;
     assert_ne!(newest.status, 200, "{}", newest.text());
     cluster.get(follower, "/key/a").await.expect_json(200, json!({"value": 1}));
+}
+
+/// A large table takes minutes to install. Here a slow sync takes longer than a leader keeps entries for a member
+/// that does not answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
+    let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
+    let cluster = &lab.cluster;
+    let leader = cluster.wait_leader().await;
+    let [behind, _] = others(leader);
+    let writing = async {
+        loop {
+            cluster.put(leader, "/key/a", "1").await.expect(200);
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+
+    let catching_up = async {
+        lab.spoil_all(behind, cut()).await;
+        cluster.wait_told(leader, "sending a snapshot").await;
+        lab.slow_disk(behind, "state.redb.new", 26_000).await;
+        lab.heal().await;
+        wait_disk_struck(cluster, behind).await;
+        // The sync that has begun stays slow.
+        cluster.put(behind, "/v1/lab/disk", r#"{"fail":null}"#).await.expect(200);
+        cluster.wait_text(leader, "/status", "\"snapshot\":{").await;
+
+        eventually(PATIENCE * 3, || async {
+            let read = cluster.get(behind, "/key/a?consistency=linearizable&timeout=1s").await;
+            if read.status == 200 { Ok(()) } else { Err(read.text()) }
+        })
+        .await;
+    };
+    tokio::select! { _ = writing => {}, () = catching_up => {} }
+
+    cluster.wait_equal_hashes().await;
+    let log = cluster.log(behind);
+    assert_eq!(log.matches("installed a snapshot").count(), 1, "{log}");
 }
 
 /// The log takes all writes, but the table gets none of them.

@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, Settings, Workload, cut, eventually, others, slow,
+    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
+    others, slow,
 };
 
 /// Far longer than any of these tests waits.
 const NEVER_MS: u64 = 30_000;
 /// Limit of additional elections after a partition has healed.
 const FEW_TERMS: u64 = 3;
-/// Logs that are so short that a node needs a snapshot after missing some writes.
-const SHORT_LOGS: &[(&str, &str)] = &[("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
 
 /// Writes one key while replication takes `delay_ms`, and kills the leader as soon as it has answered.
 /// Returns the status of the answer, and the value that the other nodes have.

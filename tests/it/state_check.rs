@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::support::{Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others};
+use crate::support::{
+    Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others, wait_disk_struck,
+};
 
 /// The time between two comparisons of the states.
 const INTERVAL_MS: &str = "250";
@@ -292,11 +294,7 @@ async fn an_alarm_reaches_the_disk_while_another_small_file_hangs() {
     cluster.put(damaged, "/v1/lab/disk", &fault).await.expect(200);
     cluster.kill9(restarted);
     cluster.start(restarted).await;
-    eventually(PATIENCE, || async {
-        let disk = cluster.get(damaged, "/v1/lab/disk").await.json();
-        if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
-    })
-    .await;
+    wait_disk_struck(&cluster, damaged).await;
 
     let identity = || std::fs::read(cluster.data_dir(damaged).join("identity")).expect("an identity");
     let before = identity();

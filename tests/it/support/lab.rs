@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, Request, others};
+use super::{Cluster, PATIENCE, Request, eventually, others};
+
+/// Logs that are so short that a node needs a snapshot after missing some writes.
+pub const SHORT_LOGS: &[(&str, &str)] = &[("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
 
 /// A cluster with a laboratory.
 pub struct Lab {
@@ -62,6 +65,15 @@ impl Lab {
         self.cluster.put(leader, "/key/after", "1").await.expect(200);
         self.cluster.wait_equal_hashes().await;
     }
+}
+
+/// Returns when a fault of the node's disk has struck.
+pub async fn wait_disk_struck(cluster: &Cluster, at: usize) {
+    eventually(PATIENCE, || async {
+        let disk = cluster.get(at, "/v1/lab/disk").await.json();
+        if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
+    })
+    .await;
 }
 
 pub fn cut() -> Value {

@@ -27,7 +27,7 @@ pub use bellwether_testkit::{
 pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
 pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
-pub use lab::{Lab, cut, slow};
+pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_struck};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_a_term};
 pub use peace::Peace;

@@ -58,8 +58,8 @@ impl RaftServer {
         let meter = ProgressSlot::default().begin(format!("snapshot for the repair of member {member}"));
 
         let (header, transfer) =
-            (pb::SnapshotHeader { format: SNAPSHOT_FORMAT, ..Default::default() }, Transfer::begin());
-        let (image, pace) = (SnapshotData::Image(Box::new(image)), Pace { arrival, window, meter });
+            (pb::SnapshotHeader { format: SNAPSHOT_FORMAT, ..Default::default() }, Transfer::begin(meter));
+        let (image, pace) = (SnapshotData::Image(Box::new(image)), Pace { arrival, window });
         let parts =
             snapshot_parts(header, image, transfer.clone(), pace, self.consensus.inner.workers.clone());
         let failure = stream::once(async move { stream::iter(transfer.take_failure()) }).flatten();

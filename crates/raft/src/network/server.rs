@@ -110,14 +110,7 @@ impl RaftServer {
                 self.consensus.inner.election.note_message(&vote);
                 return Ok(reply_to_pb(Ok(None), self.declines()));
             }
-            Err(_)
-                if self
-                    .consensus
-                    .inner
-                    .disk_progress
-                    .lock()
-                    .is_broken(self.consensus.inner.log.durable_id()) =>
-            {
+            Err(_) if self.has_stopped_writing() => {
                 // The leader is alive, but must not count on this node.
                 self.consensus.inner.election.note_message(&vote);
                 return Err(Status::unavailable("its disk does not finish its writes"));
@@ -137,8 +130,20 @@ impl RaftServer {
     /// lease. But the leader only needs to know that this node has not voted for another one.
     pub(crate) fn follows_while_writing(&self, vote: &RaftVote) -> bool {
         let last_vote = self.consensus.inner.log.vote().map(to_raft_vote);
-        last_vote == Some(*vote)
-            && !self.consensus.inner.disk_progress.lock().is_broken(self.consensus.inner.log.durable_id())
+        last_vote == Some(*vote) && !self.has_stopped_writing()
+    }
+
+    /// Whether the engine, which does not answer, waits for a broken disk.
+    fn has_stopped_writing(&self) -> bool {
+        let inner = &self.consensus.inner;
+        let mut progress = inner.disk_progress.lock();
+        // No entry reaches the log during an install. If the leader took this node for lost, it would purge the
+        // entries after the snapshot, and the next snapshot would be due at once.
+        if inner.machine.is_installing() {
+            progress.note_idle();
+            return self.consensus.is_disk_broken();
+        }
+        progress.is_broken(inner.log.durable_id())
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
@@ -209,7 +214,10 @@ impl RaftServer {
             last_membership: StoredMembership::new(header.membership_at.map(log_id_from_pb), membership),
         };
         tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
-        let mut writer = self.consensus.inner.store.receive().map_err(stopped)?;
+
+        // Even a write without a sync can wait for the disk, which the thread that answers votes must not.
+        let (workers, store) = (&self.consensus.inner.workers, self.consensus.inner.store.clone());
+        let mut writer = workers.run_blocking(move || store.receive()).await.flatten().map_err(stopped)?;
         let mut meter = self.consensus.inner.receiving.begin("snapshot from the leader".to_owned());
         while let Some(part) = parts.next().await {
             let part = part?;
@@ -217,11 +225,12 @@ impl RaftServer {
             let Some(pb::snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(malformed("a snapshot part that is not a chunk"));
             };
-            writer.write(&chunk).map_err(stopped)?;
             meter.add(chunk.len(), part.expected_bytes);
+            let write = move || writer.write(&chunk).map(|()| writer);
+            writer = workers.run_blocking(write).await.flatten().map_err(stopped)?;
         }
-        // To read everything back and sync it takes too long for the thread that answers votes.
-        let finished = self.consensus.inner.workers.run("snapshot-check", move || writer.finish()).await;
+
+        let finished = workers.run("snapshot-check", move || writer.finish()).await;
         let received = finished.map_err(stopped)?.map_err(malformed)?;
         if received.applied.last.map(to_raft_id) != meta.last_log_id {
             return Err(malformed("the snapshot does not match its header"));

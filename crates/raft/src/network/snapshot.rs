@@ -48,11 +48,14 @@ pub(super) struct Transfer {
     due: Mutex<Instant>,
     /// The reason why this node has ended the transfer early.
     failure: Mutex<Option<String>>,
+    /// Outlives the parts, because the peer is busy with the snapshot until it has answered.
+    meter: Mutex<Meter>,
 }
 
 impl Transfer {
-    pub fn begin() -> Arc<Self> {
-        Arc::new(Self { due: Mutex::new(Instant::now() + SNAPSHOT_STALL), failure: Mutex::default() })
+    pub fn begin(meter: Meter) -> Arc<Self> {
+        let due = Mutex::new(Instant::now() + SNAPSHOT_STALL);
+        Arc::new(Self { due, failure: Mutex::default(), meter: Mutex::new(meter) })
     }
 
     fn expect_within(&self, timeout: Duration) {
@@ -86,7 +89,6 @@ pub(super) struct Pace {
     /// Is called after each piece. The future ends when that piece has arrived.
     pub arrival: Box<dyn FnMut() -> BoxFuture<'static, Result<(), Status>> + Send>,
     pub window: Window,
-    pub meter: Meter,
 }
 
 /// The parts of a snapshot. An error ends the stream, and therefore the call. A worker makes the chunks,
@@ -95,7 +97,7 @@ pub(super) fn snapshot_parts(
     header: pb::SnapshotHeader,
     snapshot: SnapshotData,
     transfer: Arc<Transfer>,
-    Pace { mut arrival, mut window, mut meter }: Pace,
+    Pace { mut arrival, mut window }: Pace,
     workers: Workers,
 ) -> impl Stream<Item = pb::SnapshotPart> + Send + 'static {
     async_stream::stream! {
@@ -124,7 +126,7 @@ pub(super) fn snapshot_parts(
                         return transfer.fail(status.message());
                     }
                     window.note_arrived(bytes, sent);
-                    meter.add(bytes, expected_bytes);
+                    transfer.meter.lock().add(bytes, expected_bytes);
                     transfer.expect_within(SNAPSHOT_STALL);
                 }
 
@@ -185,11 +187,10 @@ async fn send_whole(
     peer.admission(&connection).await?;
 
     tracing::info!(to = %peer.url(), upto = ?snapshot.meta.last_log_id.map(|id| id.index), "sending a snapshot");
-    let transfer = Transfer::begin();
-    let meter = peer.snapshot_progress().begin(format!("snapshot for {}", peer.url()));
+    let transfer = Transfer::begin(peer.snapshot_progress().begin(format!("snapshot for {}", peer.url())));
     let pinged = connection.clone();
     let arrival = Box::new(move || pinged.send_ping(pb::Ping::default()).boxed());
-    let pace = Pace { arrival, window: Window::new(peer.timing().round_trip), meter };
+    let pace = Pace { arrival, window: Window::new(peer.timing().round_trip) };
     let parts = snapshot_parts(header, snapshot.snapshot, transfer.clone(), pace, workers.clone());
     let (parts, _revoker) = revocable(Box::pin(parts));
     let mut client = connection.client();
@@ -214,18 +215,23 @@ async fn send_whole(
 
 #[cfg(test)]
 mod tests {
+    use super::super::progress::ProgressSlot;
     use super::*;
+
+    fn transfer() -> Arc<Transfer> {
+        Transfer::begin(ProgressSlot::default().begin(String::new()))
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_without_progress_fails_soon() {
         let began = Instant::now();
-        assert_eq!(Transfer::begin().unless_stalled(std::future::pending::<()>()).await, None);
+        assert_eq!(transfer().unless_stalled(std::future::pending::<()>()).await, None);
         assert_eq!(began.elapsed(), SNAPSHOT_STALL);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_transfer_with_progress_continues() {
-        let transfer = Transfer::begin();
+        let transfer = transfer();
         let taking = async {
             for _ in 0..1000 {
                 tokio::time::sleep(SNAPSHOT_STALL * 9 / 10).await;
