@@ -30,16 +30,19 @@
 use std::io;
 
 use bytes::Bytes;
-use redb::ReadableTable as _;
+use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
 use super::row::{RowId, RowRef};
 use super::state::SharedStore;
 use super::table::{Meta, RowsWriter, redb_error};
 use bellwether_base::types::Revision;
 
-/// The number of rows that one step looks at: about ten milliseconds of work. Tests use short
+/// The least number of rows that one step looks at: about ten milliseconds of work. Tests use short
 /// steps, so that a few rows are enough for several steps.
 const STEP_ROWS: usize = if cfg!(test) { 100 } else { 4_000 };
+/// In a large table, a step looks at one row in so many. Each commit records the free pages of the whole file, so
+/// with steps of a fixed size, a pass would take quadratic time.
+const STEP_PART: u64 = 1_000;
 /// The number of rows that are looked up, or forgotten, under one lock of the state. The lock lasts
 /// about 40 µs, during which no entry is applied and no reader gets the lock.
 pub(super) const ROWS_A_LOCK: usize = 100;
@@ -111,8 +114,9 @@ pub(super) fn step(
 ) -> io::Result<Vec<Swept>> {
     let sweep = meta.sweep().toward(goal);
     let (start, end) = (sweep.next_row(), RowId::last_of(sweep.goal));
-    let seen = look(rows, start, end)?;
-    let reached = if seen.len() < STEP_ROWS { end } else { seen.last().map_or(end, |row| row.id) };
+    let most = STEP_ROWS.max((rows.len().map_err(redb_error)? / STEP_PART) as usize);
+    let seen = look(rows, start, end, most)?;
+    let reached = if seen.len() < most { end } else { seen.last().map_or(end, |row| row.id) };
 
     let (mut here, mut before) = (Vec::new(), Vec::new());
     for some in seen.chunks(ROWS_A_LOCK) {
@@ -150,9 +154,9 @@ pub(super) fn step(
     Ok(here)
 }
 
-fn look(rows: &RowsWriter<'_>, start: RowId, end: RowId) -> io::Result<Vec<Seen>> {
+fn look(rows: &RowsWriter<'_>, start: RowId, end: RowId, most: usize) -> io::Result<Vec<Seen>> {
     let mut seen = Vec::new();
-    for entry in rows.range(start.to_key()..=end.to_key()).map_err(redb_error)?.take(STEP_ROWS) {
+    for entry in rows.range(start.to_key()..=end.to_key()).map_err(redb_error)?.take(most) {
         let (id, encoded) = entry.map_err(redb_error)?;
         let row = RowRef::decode(encoded.value())?;
         let (key, previous) = (Bytes::copy_from_slice(row.key), row.previous);
