@@ -239,7 +239,7 @@ impl Locator {
             addresses.set(member, moved);
             saved
         };
-        if let Err(error) = self.local.write_aside(save).await {
+        if let Err(error) = self.local.small_files.write(save).await {
             tracing::error!(%error, "cannot save the new address of a member; a restart of this node will forget it");
         }
     }

@@ -4,14 +4,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::config::Config;
-use bellwether_base::env::{Disk, Net, Workers, World};
+use bellwether_base::env::{Disk, Net, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
@@ -27,6 +25,7 @@ use super::bootstrap::founding::{Founder, FoundingSet};
 use super::hello_times::HelloTimes;
 use super::identity::Identity;
 use super::invalid;
+use super::small_files::SmallFiles;
 
 /// A peer's reply: what bootstrap looks at, and what identifies the process.
 #[derive(Clone, Debug)]
@@ -117,11 +116,7 @@ pub struct LocalNode {
     /// The nodes that answered at the URLs in `PEERS`.
     pub acquaintances: Mutex<Vec<Acquaintance>>,
     pub hello_times: HelloTimes,
-    workers: Workers,
-    /// Held by the job of [`LocalNode::write_aside`] that is running.
-    writing: Arc<tokio::sync::Mutex<()>>,
-    /// The start of that job.
-    writing_since: Arc<Mutex<Option<Instant>>>,
+    pub small_files: SmallFiles,
     /// Held while the identity is saved. `identity` is not, because every hello reads it.
     saving_identity: Mutex<()>,
 }
@@ -136,9 +131,7 @@ impl LocalNode {
             identity: Mutex::new(identity),
             acquaintances: Mutex::default(),
             hello_times: HelloTimes::default(),
-            workers: world.workers.clone(),
-            writing: Arc::default(),
-            writing_since: Arc::default(),
+            small_files: SmallFiles::new(world.workers.clone()),
             saving_identity: Mutex::default(),
         }
     }
@@ -207,30 +200,6 @@ impl LocalNode {
         let saved = next.save(self.disk.as_ref());
         *self.identity.lock() = next;
         saved
-    }
-
-    /// Runs a job that writes a small file on a worker, so that heartbeats and votes go on while the disk is slow.
-    ///
-    /// Jobs run one at a time, in the order of the calls, so a disk that hangs holds only one thread. A job that has
-    /// begun is finished even if the caller stops waiting: it must itself publish what it has written.
-    pub async fn write_aside(&self, job: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
-        let turn = self.writing.clone().lock_owned().await;
-        let since = self.writing_since.clone();
-        *since.lock() = Some(Instant::now());
-        let in_turn = move || {
-            let written = job();
-            *since.lock() = None;
-            drop(turn);
-            written
-        };
-        self.workers.run("small-file", in_turn).await?
-    }
-
-    /// The age of the job of [`LocalNode::write_aside`] that is running.
-    pub fn write_stalled_for(&self) -> Duration {
-        // A job whose thread could not be started has left its time behind.
-        let is_running = self.writing.try_lock().is_err();
-        self.writing_since.lock().filter(|_| is_running).map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// The reply to another node's hello. `consensus` is `None` before this node has a cluster.

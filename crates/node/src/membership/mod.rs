@@ -7,7 +7,7 @@
 //!   are, and `refused` finds out why a peer does not answer.
 //! - `addresses` finds members that have moved.
 //! - `register` tells every member about each start, and `admission` refuses copies of a directory. `runs` remembers
-//!   the last start of each member.
+//!   the last start of each member. `small_files` writes such records while the node runs.
 //! - `repair` gets a new table from another member, if the directory's own is damaged.
 //! - `restore` founds a cluster with the content of a backup, and `takeover` with the data of a stopped etcd.
 //!   `survivors` reads the directories of a cluster without a majority.
@@ -26,6 +26,7 @@ pub mod register;
 pub mod repair;
 pub mod restore;
 pub mod runs;
+mod small_files;
 mod steps;
 pub mod survivors;
 pub mod takeover;

@@ -211,7 +211,7 @@ impl Registration {
         }
         let local = self.local.clone();
         if let Err(error) =
-            self.local.write_aside(move || local.change_identity(Identity::note_accepted)).await
+            self.local.small_files.write(move || local.change_identity(Identity::note_accepted)).await
         {
             tracing::warn!(%error, "cannot shorten the list of this directory's starts");
         }
@@ -474,7 +474,7 @@ impl Registration {
     ) -> io::Result<()> {
         let (runs, addresses) = (self.runs.clone(), self.consensus.addresses().clone());
         let job = move || change(&runs).map(|()| addresses.set_client_urls(runs.client_urls()));
-        self.local.write_aside(job).await
+        self.local.small_files.write(job).await
     }
 
     /// The address at which this node reaches a member is better than the member's own guess.

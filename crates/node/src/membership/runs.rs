@@ -99,9 +99,9 @@ impl LastRun {
 
 pub struct Runs {
     disk: Arc<dyn Disk>,
+    /// Not held during a change, because every member's message reads it, and a sync may hang. Changes are jobs of
+    /// `SmallFiles`, so they run one at a time.
     known: Mutex<BTreeMap<MemberId, LastRun>>,
-    /// Held during a change. `known` is not, because every member's message reads it, and a sync may hang.
-    changing: Mutex<()>,
     /// For each member, the run that this process last wrote down, and what was known before it.
     replaced: Mutex<BTreeMap<MemberId, (Run, Option<LastRun>)>>,
     /// Each member's last run that was withdrawn. A late message, or another member, may still name it.
@@ -131,8 +131,8 @@ impl Runs {
             )
         };
         let known = stored.runs.into_iter().map(last).collect();
-        let (changing, replaced, withdrawn, alarmed) = Default::default();
-        Ok(Self { disk, known: Mutex::new(known), changing, replaced, withdrawn, alarmed })
+        let (replaced, withdrawn, alarmed) = Default::default();
+        Ok(Self { disk, known: Mutex::new(known), replaced, withdrawn, alarmed })
     }
 
     pub fn classify(&self, member: MemberId, last: &LastRun) -> Verdict {
@@ -201,7 +201,6 @@ impl Runs {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, LastRun>)) -> io::Result<()> {
-        let _changing = self.changing.lock();
         // Known once it is on disk: what only memory knows, a restart forgets.
         let mut next = self.all();
         change(&mut next);

@@ -109,7 +109,7 @@ impl Session {
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
             fsync_stalls: vitals.fsync_stalls.summary(),
             table_stalled_ms: vitals.disk.sync_stalled_for().as_millis() as u64,
-            members_file_stalled_ms: node.local.write_stalled_for().as_millis() as u64,
+            members_file_stalled_ms: node.local.small_files.stalled_for().as_millis() as u64,
             core_delay_ms: recent.core_delay_ms(),
             serving_delay_ms: recent
                 .latency(|sample| Some(sample.serving_delay))
