@@ -23,6 +23,11 @@ const KEY: &str = "accepted";
 /// Starts a new cluster. Returns when all nodes work.
 pub async fn start(cluster: &Cluster, target: &impl Target) -> Result<()> {
     cluster.launch_all()?;
+    until_whole(target).await
+}
+
+/// Returns when all nodes work.
+pub async fn until_whole(target: &impl Target) -> Result<()> {
     by_any(target).await?;
     everywhere(target).await
 }

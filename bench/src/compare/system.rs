@@ -52,9 +52,7 @@ impl System {
         if self.kind == Kind::ZooKeeper {
             return zookeeper::until_whole(&cluster.urls()).await;
         }
-        let target = EtcdTarget::new(&cluster.urls(), None)?;
-        accepted::by_any(&target).await?;
-        accepted::everywhere(&target).await
+        accepted::until_whole(&EtcdTarget::new(&cluster.urls(), None)?).await
     }
 }
 

@@ -57,6 +57,11 @@ impl<'a> Cluster<'a> {
         self.facts_of(from)?.view_of(to)
     }
 
+    /// Whether `from` says that `to` does not answer.
+    pub fn misses(&self, from: &Member, to: &Member) -> bool {
+        self.link(from, to).is_some_and(|seen| seen.silent)
+    }
+
     /// Whether a node with the member's name runs without the member's data: it has started on an empty directory,
     /// and may already have joined again as a learner.
     pub fn is_emptied(&self, member: &Member) -> bool {
@@ -134,8 +139,7 @@ impl<'a> Cluster<'a> {
     /// majority, a third member can lead both.
     fn has_estranged_majority(&self) -> bool {
         let working = || self.members.iter().filter(|member| member.voter && self.works(member));
-        let misses = |from, to| self.link(from, to).is_some_and(|seen| seen.silent);
-        self.majority() == 2 && working().any(|from| working().any(|to| misses(from, to)))
+        self.majority() == 2 && working().any(|from| working().any(|to| self.misses(from, to)))
     }
 
     /// The highest latency of this kind on any node.

@@ -85,9 +85,7 @@ impl Api {
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let mut begun = Begun::new(self, self.begin_range(request).await?);
         while begun.step()? {
-            if begun.bytes > self.session.config().memory.range_bytes {
-                return Err(Refused::ReplyTooLarge);
-            }
+            self.require_room_for(&begun)?;
             self.common.long_reads.next_step().await;
         }
         Ok(begun.whole())
@@ -118,10 +116,16 @@ impl Api {
                 return Ok(RangeReply::Streamed(Box::new(streamed)));
             }
             // A sorted range is built whole, and its JSON takes several times its size.
-            if self.common.over_json && begun.bytes > self.session.config().memory.range_bytes {
-                return Err(Refused::ReplyTooLarge);
+            if self.common.over_json {
+                self.require_room_for(&begun)?;
             }
         }
+    }
+
+    /// Refuses a reply that is too long to be built whole.
+    fn require_room_for(&self, begun: &Begun) -> Result<()> {
+        let fits = begun.bytes <= self.session.config().memory.range_bytes;
+        if fits { Ok(()) } else { Err(Refused::ReplyTooLarge) }
     }
 
     async fn begin_range(&self, request: RangeRequest) -> Result<RangeRead> {

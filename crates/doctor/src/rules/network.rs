@@ -38,9 +38,9 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         is_intermittent
             || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::holds_up_members(facts))
     };
-    let misses = |from, to| cluster.link(from, to).is_some_and(|seen| seen.silent);
     let mut links = all_links(cluster);
-    links.retain(|link @ [a, b]| (misses(a, b) || misses(b, a)) && !link.iter().any(is_known));
+    links
+        .retain(|link @ [a, b]| (cluster.misses(a, b) || cluster.misses(b, a)) && !link.iter().any(is_known));
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
     let mut cuts = Vec::new();

@@ -50,11 +50,6 @@ impl Session {
         self.running().map(|running| running.writes.formats())
     }
 
-    /// Whether writes can have idempotency keys: all members must be able to read them.
-    pub fn idempotency_keys_work(&self) -> bool {
-        self.log_formats().is_some_and(LogFormats::has_idempotency_keys)
-    }
-
     pub fn stats(&self) -> StoreStats {
         self.store().stats()
     }
