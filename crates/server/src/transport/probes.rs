@@ -28,10 +28,15 @@ const ANSWER_AFTER_BYTES: usize = 16 << 10;
 /// A client with fewer requests than one in this time gets every answer at once.
 const ANSWER_AFTER: Duration = Duration::from_secs(1);
 
+/// The client takes the time until an answer for the round trip. It averages its first ten, so a late answer among
+/// them would keep its window small for long. Afterwards, it forgets a late answer within two round trips.
+pub const FIRST_PROBES: usize = 10;
+
 /// The probes of one connection.
 #[derive(Default)]
 pub struct Probes {
     state: State,
+    answers: usize,
     answered_at: Option<Instant>,
     /// The bytes that were sent since then.
     written: usize,
@@ -80,11 +85,14 @@ impl Probes {
     }
 
     fn deserves_answer(&self) -> bool {
-        self.written >= ANSWER_AFTER_BYTES || self.answered_at.is_none_or(|at| at.elapsed() >= ANSWER_AFTER)
+        self.answers < FIRST_PROBES
+            || self.written >= ANSWER_AFTER_BYTES
+            || self.answered_at.is_none_or(|at| at.elapsed() >= ANSWER_AFTER)
     }
 
     fn note_answer(&mut self) {
-        *self = Self { state: State::Answered, answered_at: Some(Instant::now()), written: 0 };
+        let answers = self.answers.saturating_add(1);
+        *self = Self { state: State::Answered, answers, answered_at: Some(Instant::now()), written: 0 };
     }
 }
 
@@ -98,10 +106,14 @@ mod tests {
         read == frame
     }
 
-    /// The first probe has been answered, and the second one is held.
-    fn holding() -> Probes {
+    fn after_the_first_probes() -> Probes {
         let mut probes = Probes::default();
-        assert!(reaches_h2(&mut probes, PROBE));
+        assert!((0..FIRST_PROBES).all(|_| reaches_h2(&mut probes, PROBE)));
+        probes
+    }
+
+    fn holding() -> Probes {
+        let mut probes = after_the_first_probes();
         assert!(!reaches_h2(&mut probes, PROBE));
         probes
     }
@@ -120,8 +132,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_download_and_a_rare_request_wait_for_no_answer() {
-        let mut probes = Probes::default();
-        assert!(reaches_h2(&mut probes, PROBE));
+        let mut probes = after_the_first_probes();
         probes.wrote(ANSWER_AFTER_BYTES);
         assert!(reaches_h2(&mut probes, PROBE));
         tokio::time::advance(ANSWER_AFTER).await;
@@ -132,9 +143,8 @@ mod tests {
     async fn only_one_probe_is_held_and_no_other_ping() {
         assert!(reaches_h2(&mut holding(), PROBE));
 
-        let (mut probes, mut keep_alive) = (Probes::default(), PROBE);
+        let (mut probes, mut keep_alive) = (after_the_first_probes(), PROBE);
         keep_alive[9..].fill(0);
-        assert!(reaches_h2(&mut probes, PROBE));
         assert!(reaches_h2(&mut probes, keep_alive));
     }
 }

@@ -1,6 +1,6 @@
 //! A client that measures its connection as Go's do, frame by frame.
 
-use super::super::probes::PROBE;
+use super::super::probes::{FIRST_PROBES, PROBE};
 use super::*;
 
 const DATA: u8 = 0;
@@ -35,12 +35,15 @@ async fn next(client: &mut BoxStream, kind: u8, flags: u8) -> Vec<u8> {
     }
 }
 
-/// Connects, and sends two probes. The second one is held, which the answer to a later ping shows.
+/// Connects, and sends probes until one is held, which the answer to a later ping shows.
 async fn with_held_probe(running: &Running) -> BoxStream {
     let mut client = running.connect().await;
     let keep_alive = frame(PING, 0, 0, KEEP_ALIVE_PAYLOAD);
-    client.write_all(&[HTTP2_HELLO, &PROBE, &PROBE, &keep_alive].concat()).await.expect("sent");
-    assert_eq!(next(&mut client, PING, ACK).await, PROBE_PAYLOAD);
+    let probes = PROBE.repeat(FIRST_PROBES + 1);
+    client.write_all(&[HTTP2_HELLO, &probes, &keep_alive].concat()).await.expect("sent");
+    for _ in 0..FIRST_PROBES {
+        assert_eq!(next(&mut client, PING, ACK).await, PROBE_PAYLOAD);
+    }
     assert_eq!(next(&mut client, PING, ACK).await, KEEP_ALIVE_PAYLOAD);
     client
 }
