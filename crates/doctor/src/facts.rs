@@ -74,7 +74,7 @@ pub struct Facts {
     pub fsync_stalled_ms: u64,
     /// Writes of the log that took at least half a second.
     pub fsync_stalls: Option<Episodes>,
-    /// The age of the oldest unfinished fsync of any other file, usually the table.
+    /// The age of the oldest unfinished write or fsync of any other file, usually the table.
     pub table_stalled_ms: u64,
     /// The time for which this node has been writing down a member's start or address. That member waits for it.
     pub members_file_stalled_ms: u64,

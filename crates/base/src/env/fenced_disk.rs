@@ -27,8 +27,8 @@ struct Fence {
     closed: OnceLock<String>,
     /// Each call holds this lock for reading.
     calls: RwLock<()>,
-    /// The start of each sync that has not returned, the oldest first.
-    syncs: Mutex<Vec<Instant>>,
+    /// The start of each write or sync that has not returned, the oldest first.
+    timed: Mutex<Vec<Instant>>,
 }
 
 impl Fence {
@@ -40,16 +40,16 @@ impl Fence {
         }
     }
 
-    /// Like [`Fence::pass`], for a call that [`FencedDisk::sync_stalled_for`] reports.
-    fn pass_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    /// Like [`Fence::pass`], for a call that [`FencedDisk::stalled_for`] reports.
+    fn pass_timed(&self, call: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let began = Instant::now();
-        self.syncs.lock().push(began);
-        let synced = self.pass(sync);
+        self.timed.lock().push(began);
+        let done = self.pass(call);
 
-        let mut syncs = self.syncs.lock();
-        let place = syncs.iter().position(|other| *other == began).expect("only this call removes its start");
-        syncs.remove(place);
-        synced
+        let mut timed = self.timed.lock();
+        let place = timed.iter().position(|other| *other == began).expect("only this call removes its start");
+        timed.remove(place);
+        done
     }
 }
 
@@ -76,9 +76,9 @@ impl FencedDisk {
         self.fence.closed.get().map(String::as_str)
     }
 
-    /// The age of the oldest sync that has not returned. Synced writes do not count, because the log times them.
-    pub fn sync_stalled_for(&self) -> Duration {
-        self.fence.syncs.lock().first().map_or(Duration::ZERO, Instant::elapsed)
+    /// The age of the oldest write or sync that has not returned. Synced writes do not count, because the log times them.
+    pub fn stalled_for(&self) -> Duration {
+        self.fence.timed.lock().first().map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// Blocks until the calls that began before [`FencedDisk::close`] have returned.
@@ -148,7 +148,7 @@ impl Disk for FencedDisk {
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
-        self.fence.pass_sync(|| self.inner.sync_dir(dir))
+        self.fence.pass_timed(|| self.inner.sync_dir(dir))
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -181,7 +181,7 @@ impl File for FencedFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.fence.pass(|| self.inner.write_at(offset, bytes))
+        self.fence.pass_timed(|| self.inner.write_at(offset, bytes))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -193,7 +193,7 @@ impl File for FencedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.fence.pass_sync(|| self.inner.sync())
+        self.fence.pass_timed(|| self.inner.sync())
     }
 
     fn write_synced(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -39,7 +39,7 @@ pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
             let effect = ", so this node cannot answer that member";
             ("The fsync of a member's start or address", facts.members_file_stalled_ms, effect)
         } else if facts.table_stalled_ms >= TABLE_HUNG_MS {
-            ("An fsync of its table", facts.table_stalled_ms, ", so new writes pile up in memory")
+            ("A write or fsync of its table", facts.table_stalled_ms, ", so new writes pile up in memory")
         } else {
             return None;
         };

@@ -108,7 +108,7 @@ impl Session {
             fsync: recent.latency(|sample| Some(sample.fsync)),
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
             fsync_stalls: vitals.fsync_stalls.summary(),
-            table_stalled_ms: vitals.disk.sync_stalled_for().as_millis() as u64,
+            table_stalled_ms: vitals.disk.stalled_for().as_millis() as u64,
             members_file_stalled_ms: node.local.small_files.stalled_for().as_millis() as u64,
             core_delay_ms: recent.core_delay_ms(),
             serving_delay_ms: recent
