@@ -470,7 +470,7 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
     let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
-    let [behind, _] = others(leader);
+    let [behind, healthy] = others(leader);
     let writing = async {
         loop {
             cluster.put(leader, "/key/a", "1").await.expect(200);
@@ -487,6 +487,10 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
         // The sync that has begun stays slow.
         cluster.put(behind, "/v1/lab/disk", r#"{"fail":null}"#).await.expect(200);
         cluster.wait_text(leader, "/status", "\"snapshot\":{").await;
+        // The leader and the installing node would be a majority that commits nothing.
+        let removal = Request::delete(format!("/v1/members/{}", cluster.name(healthy)));
+        let refused = cluster.ask(leader, removal).await.text();
+        assert!(refused.contains("only 1 of the 2 remaining voters"), "{refused}");
 
         eventually(PATIENCE * 3, || async {
             let read = cluster.get(behind, "/key/a?consistency=linearizable&timeout=1s").await;

@@ -123,6 +123,8 @@ struct Inner {
     log_ends: Mutex<LogEnds>,
     /// The snapshot that this node receives.
     receiving: ProgressSlot,
+    /// Held during each write of that snapshot.
+    writing_incoming: Arc<tokio::sync::Mutex<()>>,
     /// See [`LogStore::vote_ms`].
     vote_ms: Arc<AtomicU64>,
     disk_progress: Mutex<DiskProgress>,
@@ -213,6 +215,7 @@ impl Consensus {
             started: Instant::now(),
             log_ends: Mutex::default(),
             receiving: ProgressSlot::default(),
+            writing_incoming: Arc::default(),
             vote_ms,
             disk_progress: Mutex::new(DiskProgress::new()),
             missing: watch::Sender::new(None),

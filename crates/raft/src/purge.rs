@@ -58,10 +58,12 @@ impl Consensus {
     /// The entry after which a follower needs the log, if that is before `upto`.
     fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();
-        let answering = view.members.iter().filter(|it| it.answered_within(GIVE_UP_AFTER));
-        let needs = answering.filter_map(|member| {
-            let snapshot = self.peer(member.id)?.sent_snapshot(view.term)?;
-            Some(member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
+        let needs = view.members.iter().filter(|member| member.id != self.me()).filter_map(|member| {
+            let peer = self.peer(member.id)?;
+            let snapshot = peer.sent_snapshot(view.term)?;
+            // An install can take minutes. Meanwhile the follower confirms no heartbeat, because it cannot take entries.
+            let is_there = member.answered_within(GIVE_UP_AFTER) || peer.took_snapshot_within(GIVE_UP_AFTER);
+            is_there.then(|| member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
         });
         needs.min().filter(|index| *index < upto)
     }

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -68,18 +67,12 @@ pub struct StateMachine {
     newest_format: u32,
     /// The last applied entry, for readers that wait.
     applied: Arc<watch::Sender<Option<LogId>>>,
-    is_installing: Arc<AtomicBool>,
 }
 
 impl StateMachine {
     pub fn new(store: Store, log: Log, workers: Workers, newest_format: u32) -> Self {
         let applied = watch::Sender::new(store.applied().last);
-        Self { store, log, workers, newest_format, applied: Arc::new(applied), is_installing: Arc::default() }
-    }
-
-    /// Whether a snapshot is being copied into the table. That can take minutes, in which the engine answers nothing.
-    pub fn is_installing(&self) -> bool {
-        self.is_installing.load(Ordering::Relaxed)
+        Self { store, log, workers, newest_format, applied: Arc::new(applied) }
     }
 
     pub fn watch_applied(&self) -> watch::Receiver<Option<LogId>> {
@@ -210,11 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::Image(image) if image.applied().last <= self.store.applied().last => return Ok(()),
             SnapshotData::Image(image) => self.copy(*image)?,
         };
-
-        self.is_installing.store(true, Ordering::Relaxed);
-        let installed = self.store.install(received).await;
-        self.is_installing.store(false, Ordering::Relaxed);
-        installed?;
+        self.store.install(received).await?;
         self.applied.send_replace(self.store.applied().last);
         Ok(())
     }

@@ -427,8 +427,10 @@ async fn majority_answers(
         let votes =
             |member: &&MemberView| (member.voter || Some(member.id) == added) && Some(member.id) != removed;
         let voters = view.members.iter().filter(votes);
-        let answers =
-            |voter: &&MemberView| voter.id == consensus.me() || voter.answered_within(asked.elapsed());
+        // The receiver of a snapshot answers heartbeats, but acknowledges no entry until it has installed it.
+        let acknowledges =
+            |voter: &MemberView| voter.snapshot.is_none() && voter.answered_within(asked.elapsed());
+        let answers = |voter: &&MemberView| voter.id == consensus.me() || acknowledges(voter);
         (voters.clone().count(), voters.filter(answers).count())
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;

@@ -97,6 +97,8 @@ pub struct Peer {
     /// The last entry of the latest snapshot that this node has begun to send as the leader of this term.
     sent_snapshot: Mutex<Option<(Term, LogIndex)>>,
     snapshot_progress: ProgressSlot,
+    /// The time of the peer's last answer on the connection of a snapshot.
+    heard_in_transfer: Mutex<Option<Instant>>,
     /// The highest entry that the peer has acknowledged to this node as the leader of this term.
     acknowledged: Mutex<(Term, Option<LogId>)>,
     /// True if the peer declines the leadership.
@@ -388,6 +390,15 @@ impl Peer {
         self.sent_snapshot.lock().filter(|(led, _)| *led == term).map(|(_, last)| last)
     }
 
+    pub(super) fn note_heard_in_transfer(&self) {
+        *self.heard_in_transfer.lock() = Some(Instant::now());
+    }
+
+    /// Whether the peer was receiving or installing a snapshot less than `time` ago.
+    pub(crate) fn took_snapshot_within(&self, time: Duration) -> bool {
+        self.heard_in_transfer.lock().is_some_and(|at| at.elapsed() < time)
+    }
+
     pub fn snapshot_progress(&self) -> &ProgressSlot {
         &self.snapshot_progress
     }
@@ -490,6 +501,7 @@ impl PeerPool {
                 voted_with: Mutex::default(),
                 sent_snapshot: Mutex::default(),
                 snapshot_progress: ProgressSlot::default(),
+                heard_in_transfer: Mutex::default(),
                 acknowledged: Mutex::new((0, None)),
                 draining: AtomicBool::new(false),
                 silent: AtomicBool::new(false),

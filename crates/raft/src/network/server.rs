@@ -1,5 +1,6 @@
 //! Receives messages for openraft. The caller has checked the header of each message.
 
+use std::io;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -133,17 +134,8 @@ impl RaftServer {
         last_vote == Some(*vote) && !self.has_stopped_writing()
     }
 
-    /// Whether the engine, which does not answer, waits for a broken disk.
     fn has_stopped_writing(&self) -> bool {
-        let inner = &self.consensus.inner;
-        let mut progress = inner.disk_progress.lock();
-        // No entry reaches the log during an install. If the leader took this node for lost, it would purge the
-        // entries after the snapshot, and the next snapshot would be due at once.
-        if inner.machine.is_installing() {
-            progress.note_idle();
-            return self.consensus.is_disk_broken();
-        }
-        progress.is_broken(inner.log.durable_id())
+        self.consensus.inner.disk_progress.lock().is_broken(self.consensus.inner.log.durable_id())
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
@@ -215,9 +207,8 @@ impl RaftServer {
         };
         tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
 
-        // Even a write without a sync can wait for the disk, which the thread that answers votes must not.
-        let (workers, store) = (&self.consensus.inner.workers, self.consensus.inner.store.clone());
-        let mut writer = workers.run_blocking(move || store.receive()).await.flatten().map_err(stopped)?;
+        let store = self.consensus.inner.store.clone();
+        let mut writer = self.write_incoming(move || store.receive()).await?;
         let mut meter = self.consensus.inner.receiving.begin("snapshot from the leader".to_owned());
         while let Some(part) = parts.next().await {
             let part = part?;
@@ -225,12 +216,13 @@ impl RaftServer {
             let Some(pb::snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(malformed("a snapshot part that is not a chunk"));
             };
-            meter.add(chunk.len(), part.expected_bytes);
-            let write = move || writer.write(&chunk).map(|()| writer);
-            writer = workers.run_blocking(write).await.flatten().map_err(stopped)?;
+            let bytes = chunk.len();
+            writer = self.write_incoming(move || writer.write(&chunk).map(|()| writer)).await?;
+            meter.add(bytes, part.expected_bytes);
         }
 
-        let finished = workers.run("snapshot-check", move || writer.finish()).await;
+        // To read everything back and sync it takes too long for the thread that answers votes.
+        let finished = self.consensus.inner.workers.run("snapshot-check", move || writer.finish()).await;
         let received = finished.map_err(stopped)?.map_err(malformed)?;
         if received.applied.last.map(to_raft_id) != meta.last_log_id {
             return Err(malformed("the snapshot does not match its header"));
@@ -240,5 +232,19 @@ impl RaftServer {
             self.consensus.inner.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         tracing::info!(upto = ?header.last.map(|id| id.index), "installed a snapshot");
         Ok(pb::SnapshotReply { vote: Some(vote_to_pb(&response.vote)) })
+    }
+
+    /// Runs a write of a snapshot on another thread, because even without a sync it can wait for the disk. One runs at
+    /// a time, so a disk that hangs holds one thread, however often the leader begins again.
+    async fn write_incoming<T: Send + 'static>(
+        &self,
+        write: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        let turn = self.consensus.inner.writing_incoming.clone().lock_owned().await;
+        let in_turn = move || {
+            let _turn = turn;
+            write()
+        };
+        self.consensus.inner.workers.run_blocking(in_turn).await.flatten().map_err(stopped)
     }
 }

@@ -142,10 +142,11 @@ pub(super) fn snapshot_parts(
 
 /// Returns when the peer no longer answers pings. While it installs the snapshot, nothing else would show that
 /// its machine has lost power.
-async fn until_silent(connection: &Connection) {
+async fn until_silent(peer: &Peer, connection: &Connection) {
     while let Ok(Ok(())) =
         tokio::time::timeout(SNAPSHOT_STALL, connection.send_ping(pb::Ping::default())).await
     {
+        peer.note_heard_in_transfer();
         tokio::time::sleep(PING_PAUSE).await;
     }
     // The call may have failed for the same reason, and knows more about it.
@@ -196,7 +197,7 @@ async fn send_whole(
     let mut client = connection.client();
     let answer = tokio::select! { biased;
         answer = transfer.unless_stalled(client.install_snapshot(parts)) => answer,
-        () = until_silent(&connection) => None,
+        () = until_silent(peer, &connection) => None,
     };
     let sent = match answer {
         Some(Ok(response)) => Ok(response.into_inner()),
