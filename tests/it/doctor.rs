@@ -183,6 +183,14 @@ async fn a_hung_small_file() {
     let fault = json!({"fail": "slow", "path": "peers", "delayMs": 60_000}).to_string();
     lab.cluster.put(leader, "/v1/lab/disk", &fault).await.expect(200);
     lab.cluster.kill9(follower);
+    // The other follower misses it, too, and gets no answer either while it waits for the leader.
+    eventually(PROMISED, || async {
+        let facts = lab.cluster.get(others(leader)[1], "/v1/facts").await.json();
+        let is_missed = |member: &Value| member["silent"] == true && member["failure"].is_string();
+        let members = facts["members"].as_array().expect("a list");
+        if members.iter().any(is_missed) { Ok(()) } else { Err(facts.to_string()) }
+    })
+    .await;
     lab.cluster.start(follower).await;
 
     let report = finds(&lab.cluster, "serious", "hung-disk", &[leader]).await.to_string();

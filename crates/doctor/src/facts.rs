@@ -78,6 +78,8 @@ pub struct Facts {
     pub table_stalled_ms: u64,
     /// The time for which this node has been writing down a member's start or address. That member waits for it.
     pub members_file_stalled_ms: u64,
+    /// After a restart: the time for which this node has been answering the members. It is 0 while it registers.
+    pub back_for_ms: Option<u64>,
     /// The time that a task waits for the consensus thread, and for a thread that serves clients.
     pub core_delay_ms: f64,
     pub serving_delay_ms: f64,

@@ -121,6 +121,25 @@ fn a_cut_between_followers_is_only_a_warning() {
 }
 
 #[test]
+fn the_silence_of_a_node_that_has_just_come_back_is_no_cut() {
+    let mut survey = healthy(3);
+    survey.facts[2].back_for_ms = Some(3000);
+    survey.facts[1].members[2].silent = true;
+    assert_eq!(found(&survey), []);
+
+    let mut later = survey.clone();
+    later.facts[2].back_for_ms = Some(9000);
+    assert_eq!(found(&later), [(Cause::CutLink, "node-3".to_owned())]);
+
+    let mut refused = survey.clone();
+    refused.facts[1].members[2].refusal = Some(Refusal::OtherSecret);
+    assert_eq!(found(&refused), [(Cause::WrongSecret, "node-3".to_owned())]);
+
+    survey.facts[2].members[1].silent = true;
+    assert_eq!(found(&survey), [(Cause::CutLink, "node-3".to_owned())]);
+}
+
+#[test]
 fn a_node_of_another_cluster_is_left_out() {
     let mut survey = healthy(3);
     let stranger = Facts { cluster_id: Some("other".to_owned()), term: 9, ..healthy(1).facts.remove(0) };

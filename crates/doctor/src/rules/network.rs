@@ -8,6 +8,8 @@ use crate::words;
 
 /// The longest round trip between two data centres is about 300 ms, so more than that is congestion or loss.
 const LINK_MS: [f64; 2] = [350.0, 500.0];
+/// The facts of two nodes may be this far apart, because a node that was silent is asked again after the others.
+const SURVEY_MS: u64 = 8000;
 
 pub type Link<'a> = [&'a Member; 2];
 
@@ -38,9 +40,14 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         is_intermittent
             || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::holds_up_members(facts))
     };
+    // A node answers nobody while it is down or registers, which one slow member prolongs. A refusal is no such silence.
+    let was_away = |from, to| {
+        cluster.facts_of(to).and_then(|facts| facts.back_for_ms).is_some_and(|ms| ms < SURVEY_MS)
+            && cluster.link(from, to).is_some_and(|seen| seen.refusal.is_none())
+    };
+    let is_cut = |from, to| cluster.misses(from, to) && !was_away(from, to);
     let mut links = all_links(cluster);
-    links
-        .retain(|link @ [a, b]| (cluster.misses(a, b) || cluster.misses(b, a)) && !link.iter().any(is_known));
+    links.retain(|link @ [a, b]| (is_cut(*a, *b) || is_cut(*b, *a)) && !link.iter().any(is_known));
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
     let mut cuts = Vec::new();

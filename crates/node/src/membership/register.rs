@@ -100,8 +100,8 @@ pub struct Progress {
     began_with: (Option<Vote>, Option<LogId>),
     /// No member that could be asked would refuse this run.
     checked: watch::Sender<bool>,
-    /// Every member was asked once to write the run down.
-    all_asked: watch::Sender<bool>,
+    /// The time at which every member had been asked once to write the run down.
+    all_asked: watch::Sender<Option<Instant>>,
     /// Somebody has told this run where it is reached. What an earlier one was told may be over.
     knows_own_address: AtomicBool,
 }
@@ -174,7 +174,7 @@ impl Registration {
                     () = self.patience() => None,
                 };
                 // This node answers from now on. The calls to members that count as down go on.
-                self.progress.all_asked.send_replace(true);
+                self.progress.all_asked.send_modify(|at| *at = at.or(Some(Instant::now())));
                 if let Some(asked) = in_time { asked } else { asking.await }
             };
             let (asked, asked_late) = join(asking_prompt, join_all(late.iter().map(ask))).await;
@@ -307,6 +307,12 @@ impl Registration {
         }
     }
 
+    /// The time for which a restarted node has been answering the members. It is zero until the first round is over.
+    pub fn answering_for(&self) -> Option<Duration> {
+        let since = *self.progress.all_asked.borrow();
+        (!self.progress.is_first_run).then(|| since.map_or(Duration::ZERO, |since| since.elapsed()))
+    }
+
     /// Returns once `member` may have an answer from this run.
     pub async fn register_before_answering(
         &self,
@@ -317,7 +323,7 @@ impl Registration {
             return Ok(());
         }
         // It fails only when the node is stopping.
-        let _ = self.progress.all_asked.subscribe().wait_for(|asked| *asked).await;
+        let _ = self.progress.all_asked.subscribe().wait_for(Option::is_some).await;
         if self.locator.url_of(member).is_none()
             && !is_planted(Bug::LaterLeaderRefused)
             && !(is_planted(Bug::NewNodeNeverFilled) && self.consensus.view().members.is_empty())

@@ -79,6 +79,7 @@ impl Session {
         let (election_terms, failures) =
             (vitals.incidents.election_terms(), vitals.outcomes.failures.summary());
         let (cpu_limit_cores, throttled_share) = recent.throttling().unzip();
+        let back_for = self.running().and_then(|running| running.registration.answering_for());
         let alarms = node.store.applied().alarms;
         let alarms: BTreeSet<&str> = alarms.all().iter().map(|alarm| alarm.kind.name()).collect();
         let is_uncommitted = |term, last_log| term == status.term && last_log > status.committed;
@@ -110,6 +111,7 @@ impl Session {
             fsync_stalls: vitals.fsync_stalls.summary(),
             table_stalled_ms: vitals.disk.stalled_for().as_millis() as u64,
             members_file_stalled_ms: node.local.small_files.stalled_for().as_millis() as u64,
+            back_for_ms: back_for.map(|time| time.as_millis() as u64),
             core_delay_ms: recent.core_delay_ms(),
             serving_delay_ms: recent
                 .latency(|sample| Some(sample.serving_delay))
