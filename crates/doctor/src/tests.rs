@@ -121,22 +121,30 @@ fn a_cut_between_followers_is_only_a_warning() {
 }
 
 #[test]
-fn the_silence_of_a_node_that_has_just_come_back_is_no_cut() {
+fn a_restart_changes_the_advice_for_a_silent_link_but_not_the_verdict() {
     let mut survey = healthy(3);
-    survey.facts[2].back_for_ms = Some(3000);
-    survey.facts[1].members[2].silent = true;
-    assert_eq!(found(&survey), []);
+    survey.facts[0].members[2].silent = true;
+    let mut first_with = |node: usize, back_for_ms| {
+        survey.facts[node].back_for_ms = Some(back_for_ms);
+        let finding = diagnose(&survey, &[]).findings.remove(0);
+        assert_eq!((finding.severity, finding.cause), (Severity::Serious, Cause::CutLink));
+        finding.advice
+    };
+    assert!(first_with(1, 0).contains("firewall"), "node-2 is no end of this link");
+    for end in [0, 2] {
+        assert_eq!(first_with(end, 3000), "Ask again in ten seconds.");
+        assert!(first_with(end, 9000).contains("firewall"));
+    }
+}
 
-    let mut later = survey.clone();
-    later.facts[2].back_for_ms = Some(9000);
-    assert_eq!(found(&later), [(Cause::CutLink, "node-3".to_owned())]);
-
-    let mut refused = survey.clone();
-    refused.facts[1].members[2].refusal = Some(Refusal::OtherSecret);
-    assert_eq!(found(&refused), [(Cause::WrongSecret, "node-3".to_owned())]);
-
-    survey.facts[2].members[1].silent = true;
-    assert_eq!(found(&survey), [(Cause::CutLink, "node-3".to_owned())]);
+#[test]
+fn a_node_without_facts_is_not_said_to_run() {
+    let mut survey = healthy(3);
+    survey.facts[2].members[0].silent = true;
+    survey.facts.remove(0);
+    let report = diagnose(&survey, &[]);
+    let cut = report.findings.iter().find(|finding| finding.cause == Cause::CutLink).expect("a finding");
+    assert!(cut.evidence.starts_with("No facts came from node-1,"), "{cut:?}");
 }
 
 #[test]

@@ -40,14 +40,9 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         is_intermittent
             || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::holds_up_members(facts))
     };
-    // A node answers nobody while it is down or registers, which one slow member prolongs. A refusal is no such silence.
-    let was_away = |from, to| {
-        cluster.facts_of(to).and_then(|facts| facts.back_for_ms).is_some_and(|ms| ms < SURVEY_MS)
-            && cluster.link(from, to).is_some_and(|seen| seen.refusal.is_none())
-    };
-    let is_cut = |from, to| cluster.misses(from, to) && !was_away(from, to);
     let mut links = all_links(cluster);
-    links.retain(|link @ [a, b]| (is_cut(*a, *b) || is_cut(*b, *a)) && !link.iter().any(is_known));
+    links
+        .retain(|link @ [a, b]| (cluster.misses(a, b) || cluster.misses(b, a)) && !link.iter().any(is_known));
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
     let mut cuts = Vec::new();
@@ -73,6 +68,15 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     cuts
 }
 
+/// If each link from `member` to `others` has an end with this trait, returns the names of those ends.
+fn ends_with(member: &Member, others: &[&Member], has_it: impl Fn(&Member) -> bool) -> Option<String> {
+    if has_it(member) {
+        return Some(member.node_id.clone());
+    }
+    let names: Option<Vec<_>> = others.iter().map(|end| has_it(end).then(|| end.node_id.clone())).collect();
+    names.map(|names| words::list(&names))
+}
+
 /// `others` are the members that `member` cannot talk to, at least one.
 fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], severity: Severity) -> Finding {
     let (node, other) = (&member.node_id, others[0]);
@@ -82,6 +86,15 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
     let refused = views.iter().find(|seen| seen.refusal.is_some_and(|it| it != Refusal::NoData));
     let failure = refused.or(views.first()).and_then(|seen| seen.failure.as_ref());
     let failure = failure.map(|why| format!("The last attempt ended with: {why}."));
+
+    // A node answers nobody while it is down or registers, and one slow member prolongs that. The severity stays,
+    // because a real cut looks the same.
+    let just_back = ends_with(member, others, |end| {
+        cluster.facts_of(end).and_then(|facts| facts.back_for_ms).is_some_and(|ms| ms < SURVEY_MS)
+    });
+    let unexamined = ends_with(member, others, |end| cluster.facts_of(end).is_none());
+    let look =
+        format!("the machine of {node}, check the route, the firewall and the MTU to {}.", other.peer_url);
 
     let (cause, title, evidence, advice, command) = match refused.and_then(|seen| seen.refusal) {
         Some(Refusal::OtherSecret | Refusal::NoSecret) => (
@@ -98,14 +111,28 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
             format!("Give {node} a valid certificate of the CA that {names} trust, and check its clock."),
             cluster.command("status --watch"),
         ),
+        _ if just_back.is_some() => (
+            Cause::CutLink,
+            format!("{node} has no contact with {names} yet."),
+            just_back.map(|ends| {
+                format!("Either the recent restart of {ends} is the reason, or the link is cut.")
+            }),
+            "Ask again in ten seconds.".to_owned(),
+            cluster.command("doctor"),
+        ),
+        _ if unexamined.is_some() => (
+            Cause::CutLink,
+            format!("{node} has no contact with {names}."),
+            unexamined
+                .map(|ends| format!("No facts came from {ends}, so a stop or a start may be the reason.")),
+            format!("Ask again in ten seconds. If this remains: on {look}"),
+            ping(other, "-c 5"),
+        ),
         _ => (
             Cause::CutLink,
             format!("{node} is cut off from {names}."),
             Some("These nodes are running, but messages between them get no answer.".to_owned()),
-            format!(
-                "On the machine of {node}, check the route, the firewall and the MTU to {}.",
-                other.peer_url
-            ),
+            format!("On {look}"),
             ping(other, "-c 5"),
         ),
     };
