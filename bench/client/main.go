@@ -95,6 +95,13 @@ func arrive(start func(due time.Time)) {
 
 func main() {
 	flag.Parse()
+	if min(*clients, *connections, *keys) < 1 || *valueBytes < 0 {
+		log.Fatal("-clients, -connections and -keys must be at least 1, and -value-bytes at least 0")
+	}
+	if *workload == "range" && *keys < rangeRows {
+		log.Fatalf("a range has %d rows, so -keys must be at least that", rangeRows)
+	}
+
 	nodes := strings.Split(*endpoints, ",")
 	switch *workload {
 	case "fill":
