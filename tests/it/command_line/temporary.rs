@@ -26,6 +26,16 @@ async fn clusters_run_side_by_side_and_return_the_code_of_their_command() {
     }
 }
 
+/// The founders race, so only some of these clusters have one that refuses its first ping.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_has_just_been_founded_has_no_cut_link() {
+    for _ in 0..8 {
+        let output = child::finish(up(&["--run", "bellwether status"])).await;
+        let text = told(&output);
+        assert!(text.contains("leads because") && !text.contains("cut off"), "{text}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_outlives_it() {
     for signal in [Signal::TERM, Signal::KILL] {

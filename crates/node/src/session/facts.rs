@@ -178,6 +178,9 @@ impl Session {
         facts.restarts = vitals.restarts_of(member.id);
         facts.loses_large_packets = lost.contains(&member.id);
         if let Some(peer) = self.running().and_then(|running| running.consensus.peer(member.id)) {
+            // Read before the failure, which an answer in between then clears.
+            let may_be_new = !peer.health().has_answered()
+                && peer.health().failing_for().is_none_or(|time| time < MIN_SILENCE);
             facts.failure = peer.health().failure();
             facts.refusal = facts.failure.as_deref().and_then(refusal_in);
             facts.late_pings = peer.health().late_pings();
@@ -188,8 +191,10 @@ impl Session {
             if is_third_party && peer.health().failing_for().is_some_and(|time| time < MIN_SILENCE) {
                 facts.silent = false;
             }
-            // A node that returns quickly on an empty directory never misses a ping, but refuses all of them.
-            facts.silent |= facts.refusal == Some(Refusal::NoData);
+
+            // A node that returns quickly on an empty directory never misses a ping, but refuses all of them. A new
+            // member that is a moment behind refuses the first ping in the same words.
+            facts.silent |= facts.refusal == Some(Refusal::NoData) && !may_be_new;
         }
 
         if view.role == Role::Leader {

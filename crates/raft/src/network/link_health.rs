@@ -65,6 +65,11 @@ impl LinkHealth {
         self.0.lock().failing_since.map(|since| since.elapsed())
     }
 
+    /// Whether the other member has ever accepted a ping of this run.
+    pub fn has_answered(&self) -> bool {
+        !self.0.lock().round_trips.is_empty()
+    }
+
     /// The number of recent pings that took much longer than most others.
     pub fn late_pings(&self) -> u64 {
         let mut times: Vec<Duration> = self.0.lock().round_trips.iter().copied().collect();
