@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Detour, PATIENCE, Request, Rng, Settings, Workload, bellwether, done, eventually, seed,
+    Cluster, PATIENCE, Proxy, Request, Rng, Settings, Workload, bellwether, done, eventually, seed,
 };
 
 fn path(dir: &Path, file: &str) -> String {
@@ -273,19 +273,19 @@ async fn a_download_goes_on_where_its_connection_broke() {
         let value = format!("\"{}\"", "x".repeat(1_000_000));
         cluster.put(0, &format!("/key/k{n}"), &value).await.expect(200);
     }
-    let detour = Detour::to(cluster.port(0)).await;
-    let client = Client::new([detour.url()]).expect("an endpoint");
+    let proxy = Proxy::to(cluster.port(0)).await;
+    let client = Client::new([proxy.url()]).expect("an endpoint");
     let mut download = client.download("/v1/snapshot").await.expect("it begins");
     let bytes = download.remaining().expect("a length");
     let mut file = Vec::new();
     while let Some(part) = download.next().await.expect("it goes on") {
         if file.is_empty() {
             cluster.put(0, "/key/k1", "1").await.expect(200);
-            detour.cut_connections();
+            proxy.cut_connections();
         }
         file.extend(part);
     }
-    assert_eq!((detour.connections(), file.len() as u64), (2, bytes));
+    assert_eq!((proxy.connections(), file.len() as u64), (2, bytes));
     let dir = tempfile::tempdir().expect("a directory");
     let path = path(dir.path(), "backup.db");
     std::fs::write(&path, file).expect("room");

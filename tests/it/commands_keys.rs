@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bellwether_client::ReadOptions;
 use serde_json::Value as Json;
 
-use crate::commands_hold::{replace_leader, run};
+use crate::commands_long_running::{replace_leader, run};
 use crate::support::{Cluster, PATIENCE, client, env_number, eventually};
 
 /// The clients that count at once.

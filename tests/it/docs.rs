@@ -289,7 +289,7 @@ fn the_sources_that_are_named_exist() {
 
 /// All files with Rust code.
 pub fn sources() -> Vec<PathBuf> {
-    let dirs = ["bench", "crates", "src", "testing", "tests"];
+    let dirs = ["bench", "crates", "src", "tests"];
     dirs.iter().flat_map(|dir| rust_files(Path::new(dir), "target")).collect()
 }
 

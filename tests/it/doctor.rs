@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Cluster, Detoured, Lab, PATIENCE, PATIENT, Request, Route, Session, alone, as_user, bellwether, cut,
-    eventually, others, slow, told,
+    Cluster, Lab, PATIENCE, PATIENT, ProxiedCluster, Request, Route, Session, alone, as_user, bellwether,
+    cut, eventually, others, slow, told,
 };
 
 /// The time in which a finding must follow its cause.
@@ -425,7 +425,7 @@ async fn load_is_not_serious() {
 async fn distance_is_explained_but_not_serious() {
     let _alone = alone().await;
     let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };
-    let Detoured { cluster, .. } = &Detoured::start(Cluster::new(3, &[]), far, Some(3000)).await;
+    let ProxiedCluster { cluster, .. } = &ProxiedCluster::start(Cluster::new(3, &[]), far, Some(3000)).await;
     let _load = writers(cluster, cluster.wait_leader().await, 4, 20);
     stays_calm(cluster).await;
     eventually(PATIENCE, || async {

@@ -15,7 +15,7 @@ use http::header::RETRY_AFTER;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, PATIENCE, PATIENT, Peace, Peak, Raw, Request, alone, env_number, eventually, may_open,
+    Baseline, Cluster, Etcd, PATIENCE, PATIENT, Peak, Raw, Request, alone, env_number, eventually, may_open,
     open_files, resident_bytes,
 };
 
@@ -153,10 +153,10 @@ async fn write(
 async fn storm(served_at_once: usize, enough_refused: usize) -> Arc<Storm> {
     let served_at_once = served_at_once.to_string();
     let cluster = Cluster::started(3, &[PATIENT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = SERVED_AT_ONCE * TIMES;
-    let storm = write(&cluster, peace.leader(), writers, Storm::new(SHORT_PAUSE), async |storm| {
+    let storm = write(&cluster, baseline.leader(), writers, Storm::new(SHORT_PAUSE), async |storm| {
         eventually(PATIENCE * 3, || async {
             let now = storm.counts();
             if now.0 >= ENOUGH && now.1 >= enough_refused { Ok(()) } else { Err(format!("only {now:?}")) }
@@ -165,7 +165,7 @@ async fn storm(served_at_once: usize, enough_refused: usize) -> Arc<Storm> {
     })
     .await;
     expect_little_growth(&memory, MAX_STORM_BYTES);
-    peace.expect_kept(&cluster, "the storm").await;
+    baseline.expect_kept(&cluster, "the storm").await;
     cluster.wait_equal_hashes().await;
     storm
 }
@@ -226,11 +226,11 @@ async fn a_minute_of_overload_keeps_its_limits() {
     let window = Duration::from_secs(env_number("TEST_OVERLOAD_SECONDS", 60));
     let served_at_once = LONG_SERVED_AT_ONCE.to_string();
     let cluster = Cluster::started(3, &[DEFAULT_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
-    let peace = Peace::of(&cluster).await;
-    let calm = write_for(CALM, &cluster, peace.leader(), LONG_SERVED_AT_ONCE).await;
+    let baseline = Baseline::of(&cluster).await;
+    let calm = write_for(CALM, &cluster, baseline.leader(), LONG_SERVED_AT_ONCE).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = LONG_SERVED_AT_ONCE * TIMES;
-    let storm = write_for(window, &cluster, peace.leader(), writers).await;
+    let storm = write_for(window, &cluster, baseline.leader(), writers).await;
     expect_little_growth(&memory, MAX_LONG_STORM_BYTES);
     let (acknowledged, refused) = storm.counts();
     println!("acknowledged and refused: {acknowledged} and {refused} in {window:?}");
@@ -241,7 +241,7 @@ async fn a_minute_of_overload_keeps_its_limits() {
     let (refusals, turn) = (p99(&storm.refused), window * writers as u32 / (acknowledged + refused) as u32);
     println!("p99 of refusals: {refusals:?}, one turn: {turn:?}");
     assert!(refusals <= turn * MAX_REFUSED_TURNS);
-    peace.expect_led(&cluster, "the overload").await;
+    baseline.expect_led(&cluster, "the overload").await;
 }
 
 /// The term shows every election, however short it was, because terms never go back.
@@ -250,14 +250,14 @@ async fn a_minute_of_overload_keeps_its_limits() {
 async fn a_healthy_cluster_under_load_elects_nobody() {
     let window = Duration::from_secs(env_number("TEST_SOAK_SECONDS", 600));
     let cluster = Cluster::started(3, &[DEFAULT_TIMEOUT]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let (urls, pids): (Vec<String>, Vec<u32>) = (0..3).map(|i| (cluster.url(i), cluster.pid(i))).unzip();
     let target = HttpTarget::new(&urls, Body::Json, None).expect("URLs");
     let load = Load { extent: Extent::Time(window), ..Load::default() };
     let outcome = bellwether_load::run(&target, &load, &pids, "soak").await.expect("the cluster answers");
     print!("{}", report::show(&outcome, Format::Table).expect("a table"));
     assert!(outcome.operations > 0 && outcome.errors == 0, "{outcome:?}");
-    peace.expect_led(&cluster, "the load").await;
+    baseline.expect_led(&cluster, "the load").await;
 }
 
 /// A connection that has served one request and stays open.
@@ -275,8 +275,8 @@ async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
     let connections = IDLE_CONNECTIONS.min(room);
     println!("{connections} connections of {IDLE_CONNECTIONS}");
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let peace = Peace::of(&cluster).await;
-    let (leader, pid) = (peace.leader(), cluster.pid(peace.leader()));
+    let baseline = Baseline::of(&cluster).await;
+    let (leader, pid) = (baseline.leader(), cluster.pid(baseline.leader()));
     let (files, memory) = (open_files(pid), resident_bytes(pid));
     let mut clients = Vec::new();
     while clients.len() < connections {
@@ -293,7 +293,7 @@ async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
         let target = format!("/key/{i}?consistency=linearizable");
         cluster.get(i, &target).await.expect_json(200, json!({"value": i}));
     }
-    peace.expect_kept(&cluster, "idle connections").await;
+    baseline.expect_kept(&cluster, "idle connections").await;
     drop(clients);
     expect_files_given_back(pid, files).await;
 }
@@ -323,8 +323,8 @@ async fn newcomer(port: u16, kind: usize) -> bool {
 async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let peace = Peace::of(&cluster).await;
-    let (leader, pid) = (peace.leader(), cluster.pid(peace.leader()));
+    let baseline = Baseline::of(&cluster).await;
+    let (leader, pid) = (baseline.leader(), cluster.pid(baseline.leader()));
     let (files, memory) = (open_files(pid), Peak::watch(pid));
     let mut tick = tokio::time::interval(TICK);
     let mut served = 0;
@@ -340,7 +340,7 @@ async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
     assert!(served > 0, "nobody was served");
     expect_files_given_back(pid, files).await;
     assert!(memory.growth() < MAX_STORM_BYTES, "{} bytes", memory.growth());
-    peace.expect_kept(&cluster, "new connections").await;
+    baseline.expect_kept(&cluster, "new connections").await;
     cluster.wait_equal_hashes().await;
 }
 

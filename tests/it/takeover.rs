@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::backups::state_of;
-use crate::directories::{SOME_PAIRS, choose, refusal};
+use crate::directory_validation::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
 use crate::support::{
     self, Cluster, Files, PATIENCE, Request, as_user, bellwether, eventually, free_ports, told,

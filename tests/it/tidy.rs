@@ -179,9 +179,7 @@ fn the_recipes_call_what_is_there() {
     let justfile = read("justfile");
     let commands = justfile.lines().filter(|line| line.starts_with(' '));
     let is_path = |word: &&str| {
-        ["tests/", "testing/", "bench/", "crates/", "proto/", ".ci/", ".cargo/"]
-            .iter()
-            .any(|dir| word.starts_with(dir))
+        ["tests/", "bench/", "crates/", "proto/", ".ci/", ".cargo/"].iter().any(|dir| word.starts_with(dir))
     };
     let missing = |word: &&str| !root().join(word).exists();
     let paths = commands.clone().flat_map(str::split_whitespace).filter(is_path).filter(missing);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Detoured, Observer, PATIENCE, PATIENT, Request, Route, eventually};
+use crate::support::{Cluster, Observer, PATIENCE, PATIENT, ProxiedCluster, Request, Route, eventually};
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
 const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), PATIENT];
@@ -39,7 +39,7 @@ async fn steps_1_to_8() {
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_1_to_8_with_150_ms_between_the_nodes() {
     let route = Route { round_trip: Duration::from_millis(150), ..Route::default() };
-    let far = Detoured::start(Cluster::new(3, CHAPTER), route, Some(3000)).await;
+    let far = ProxiedCluster::start(Cluster::new(3, CHAPTER), route, Some(3000)).await;
     assert_eq!(far.cluster.wait_leader().await, 0, "node-1 leads a new cluster");
     follow_the_chapter(&far.cluster, far.start_node(0)).await;
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::disk_faults::{self, SmallDisk};
-use crate::put_back::{keep_copy, put_back};
+use crate::disk_rollback::{keep_copy, put_back};
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Rng, Settings, Workload, cut, eventually, others, slow,
 };

@@ -1,6 +1,6 @@
 //! Too large and malformed requests over HTTP/1.1.
 
-use crate::support::{Cluster, Peace, Raw};
+use crate::support::{Baseline, Cluster, Raw};
 
 /// A request and the allowed statuses of its reply. An empty list allows any refusal. Closing the connection
 /// without a reply is always allowed.
@@ -152,13 +152,13 @@ fn bodies() -> Vec<Case> {
 /// Sends all cases to the leader and to a follower, which may also refuse a write because it does not lead.
 async fn try_all(cases: Vec<Case>) {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let mut wrong = Vec::new();
-    for node in [peace.leader(), (peace.leader() + 1) % 3] {
+    for node in [baseline.leader(), (baseline.leader() + 1) % 3] {
         for Case { told, bytes, statuses } in &cases {
             let heard = Raw::exchange(cluster.port(node), bytes).await;
             let right = match heard.status() {
-                Some(status) => statuses.contains(&status) || (status == 503 && node != peace.leader()),
+                Some(status) => statuses.contains(&status) || (status == 503 && node != baseline.leader()),
                 None => heard.closed,
             };
             if !right {
@@ -171,7 +171,7 @@ async fn try_all(cases: Vec<Case>) {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    peace.expect_untouched(&cluster, "malformed HTTP/1.1").await;
+    baseline.expect_untouched(&cluster, "malformed HTTP/1.1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,15 +188,15 @@ async fn malformed_bodies_are_refused_and_change_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_cut_short_is_not_written() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     for head in ["Content-Length: 100\r\n\r\n123", "Transfer-Encoding: chunked\r\n\r\n3\r\n123\r\n"] {
         let put = format!("PUT /key/cut HTTP/1.1\r\nHost: a\r\n{head}");
-        let mut client = Raw::request(cluster.port(peace.leader()), put.as_bytes()).await;
+        let mut client = Raw::request(cluster.port(baseline.leader()), put.as_bytes()).await;
         client.half_close().await;
         let heard = client.hear_end().await;
         assert!(matches!(heard.status(), None | Some(400)) && heard.closed, "{heard:?}");
     }
-    peace.expect_untouched(&cluster, "bodies cut short").await;
+    baseline.expect_untouched(&cluster, "bodies cut short").await;
 }
 
 /// Pipelined requests are all answered, in order, and no faster than the client reads.

@@ -1,6 +1,6 @@
 //! Broken HTTP/2 and floods, frame by frame.
 
-use crate::support::{Cluster, PATIENT, Peace, Peak, Raw, Request, Rng, alone, env_number};
+use crate::support::{Baseline, Cluster, PATIENT, Peak, Raw, Request, Rng, alone, env_number};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;
@@ -101,8 +101,8 @@ fn floods() -> Vec<(&'static str, Vec<u8>, bool)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_http2_ends_its_connection_and_changes_nothing() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
-    let port = cluster.port(peace.leader());
+    let baseline = Baseline::of(&cluster).await;
+    let port = cluster.port(baseline.leader());
     let mut wrong = Vec::new();
     let mut cases = broken();
     cases.push(("a preface that goes wrong", b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n".to_vec()));
@@ -115,7 +115,7 @@ async fn broken_http2_ends_its_connection_and_changes_nothing() {
         }
     }
     assert!(wrong.is_empty(), "the connection was kept after {wrong:#?}");
-    peace.expect_untouched(&cluster, "broken HTTP/2").await;
+    baseline.expect_untouched(&cluster, "broken HTTP/2").await;
 }
 
 /// etcd's Go client 3.5.0 sends an invalid authority, and etcdctl 3.4 sends a whole URL.
@@ -141,14 +141,14 @@ async fn a_request_whose_authority_is_none_is_served() {
 async fn http2_floods_are_ended_or_borne_in_bounded_memory() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let peace = Peace::of(&cluster).await;
-    let port = cluster.port(peace.leader());
+    let baseline = Baseline::of(&cluster).await;
+    let port = cluster.port(baseline.leader());
     for (told, frames, must_end) in floods() {
-        let memory = Peak::watch(cluster.pid(peace.leader()));
+        let memory = Peak::watch(cluster.pid(baseline.leader()));
         let mut flooder = Raw::connect(port).await.expect("the leader listens");
         // The client reads nothing meanwhile, so the answers accumulate on the server.
         flooder.send(&[hello(), frames].concat()).await;
-        cluster.get(peace.leader(), "/key/a?consistency=linearizable").await.expect(404);
+        cluster.get(baseline.leader(), "/key/a?consistency=linearizable").await.expect(404);
         if must_end {
             assert!(flooder.hear_end().await.closed, "{told} did not end the connection");
         }
@@ -157,7 +157,7 @@ async fn http2_floods_are_ended_or_borne_in_bounded_memory() {
         assert!(grown < MAX_GROWTH_BYTES, "{told} cost {grown} bytes");
         println!("{told}: {} KiB", grown / 1024);
     }
-    peace.expect_untouched(&cluster, "floods over HTTP/2").await;
+    baseline.expect_untouched(&cluster, "floods over HTTP/2").await;
 }
 
 /// Random frames. Some are sent after the greeting of HTTP/2, and others from the first byte on.
@@ -166,7 +166,7 @@ async fn random_bytes_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
     println!("reproduce: TEST_SEED={seed} cargo test --test it random_bytes_change_nothing");
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let mut rng = Rng::new(seed);
     for round in 0..300 {
         let mut bytes = if round % 3 == 0 { Vec::new() } else { hello() };
@@ -185,6 +185,6 @@ async fn random_bytes_change_nothing() {
         let mut client = Raw::connect(cluster.port(round % 3)).await.expect("the node listens");
         client.send(&bytes).await;
     }
-    cluster.ask(peace.leader(), Request::get("/livez")).await.expect(200);
-    peace.expect_untouched(&cluster, "random bytes").await;
+    cluster.ask(baseline.leader(), Request::get("/livez")).await.expect(200);
+    baseline.expect_untouched(&cluster, "random bytes").await;
 }

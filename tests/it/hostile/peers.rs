@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Peace, Peak, Rng, alone, env_number, id};
+use crate::support::{Baseline, Cluster, PATIENCE, PATIENT, Peak, Rng, alone, env_number, id};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -170,9 +170,9 @@ async fn wrong_headers(cluster: &Cluster, node: usize) -> Vec<(&'static str, Opt
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_without_the_right_header_are_refused() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let mut wrong = Vec::new();
-    for node in [peace.leader(), (peace.leader() + 1) % 3] {
+    for node in [baseline.leader(), (baseline.leader() + 1) % 3] {
         for (told, header) in wrong_headers(&cluster, node).await {
             for method in methods().into_iter().filter(|method| !OPEN.contains(method)) {
                 let message = framed(&harmful(method, header.clone()));
@@ -184,7 +184,7 @@ async fn strangers_without_the_right_header_are_refused() {
         }
     }
     assert!(wrong.is_empty(), "let in: {wrong:#?}");
-    peace.expect_untouched(&cluster, "strangers with wrong headers").await;
+    baseline.expect_untouched(&cluster, "strangers with wrong headers").await;
 }
 
 /// A copy of a member's directory repeatedly sends messages with an older run. The alarm must appear in the
@@ -192,8 +192,8 @@ async fn strangers_without_the_right_header_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
-    let (leader, other) = (peace.leader(), (peace.leader() + 1) % 3);
+    let baseline = Baseline::of(&cluster).await;
+    let (leader, other) = (baseline.leader(), (baseline.leader() + 1) % 3);
     let status = cluster.status(other).await.expect("answers");
     let from = id(&cluster.status(leader).await.expect("answers"), "memberId");
     let run = Some(pb::Run { starts: 0, nonce: 1 });
@@ -211,14 +211,14 @@ async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
     }
     let log = cluster.log(other);
     assert!(log.contains("copy of another node's data directory"), "no alarm:\n{log}");
-    peace.expect_untouched(&cluster, "a copy's calls").await;
+    baseline.expect_untouched(&cluster, "a copy's calls").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_calls_of_peers_change_nothing() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
-    let port = cluster.port(peace.leader());
+    let baseline = Baseline::of(&cluster).await;
+    let port = cluster.port(baseline.leader());
     for method in methods() {
         for (told, body) in [
             ("no message", Vec::new()),
@@ -246,7 +246,7 @@ async fn malformed_calls_of_peers_change_nothing() {
     let vote = framed(&harmful("Vote", None));
     let plain = call(port, &peer_path("Vote"), "application/json", vote).await;
     assert!(!plain.as_ref().is_some_and(Answer::is_success), "{plain:?}");
-    peace.expect_untouched(&cluster, "malformed calls").await;
+    baseline.expect_untouched(&cluster, "malformed calls").await;
 }
 
 /// Random bytes are never a valid header.
@@ -255,7 +255,7 @@ async fn random_messages_of_strangers_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
     println!("reproduce: TEST_SEED={seed} cargo test --test it random_messages_of_strangers");
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let mut rng = Rng::new(seed);
     for method in methods() {
         for round in 0..RANDOM_MESSAGES {
@@ -272,37 +272,38 @@ async fn random_messages_of_strangers_change_nothing() {
             call(cluster.port(round % 3), &peer_path(method), GRPC, framed(&message)).await;
         }
     }
-    peace.expect_untouched(&cluster, "random messages").await;
+    baseline.expect_untouched(&cluster, "random messages").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_s_huge_message_is_refused_in_bounded_memory() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let peace = Peace::of(&cluster).await;
-    let memory = Peak::watch(cluster.pid(peace.leader()));
+    let baseline = Baseline::of(&cluster).await;
+    let memory = Peak::watch(cluster.pid(baseline.leader()));
     for method in ["Vote", "Ask", "Append", "InstallSnapshot"] {
         // One size above the largest message, and one just below it.
         for bytes in [17 << 20, 15 << 20] {
             let answer =
-                call(cluster.port(peace.leader()), &peer_path(method), GRPC, framed(&vec![0; bytes])).await;
+                call(cluster.port(baseline.leader()), &peer_path(method), GRPC, framed(&vec![0; bytes]))
+                    .await;
             assert!(!answer.as_ref().is_some_and(Answer::is_success), "{method}, {bytes} bytes: {answer:?}");
         }
     }
     let grown = memory.growth();
     assert!(grown < MAX_GROWTH_BYTES, "{grown} bytes");
     println!("{} MiB", grown >> 20);
-    peace.expect_untouched(&cluster, "huge messages").await;
+    baseline.expect_untouched(&cluster, "huge messages").await;
 }
 
 /// A stream without any message is ended, like a silent client.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_s_stream_without_a_message_is_ended() {
     let cluster = Cluster::started(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let mut silent = Vec::new();
     for method in ["Append", "Ask", "InstallSnapshot"] {
-        let stream = dial(cluster.port(peace.leader())).await;
+        let stream = dial(cluster.port(baseline.leader())).await;
         let (mut sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
         tokio::spawn(connection);
         let request = http::Request::post(format!("http://bellwether{}", peer_path(method)))
@@ -320,7 +321,7 @@ async fn a_stranger_s_stream_without_a_message_is_ended() {
             |reply: &http::Response<_>| reply.headers().get("grpc-status").is_some_and(|it| it == "4");
         assert!(answer.as_ref().map_or(true, too_late), "{method}: {answer:?}");
     }
-    peace.expect_untouched(&cluster, "silent streams").await;
+    baseline.expect_untouched(&cluster, "silent streams").await;
 }
 
 /// With a secret, the greeting of a member and the right ids are not enough.
@@ -355,7 +356,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_s_certificate_speaks_for_that_member_alone() {
     let cluster = Cluster::started_with_tls(3, &[]).await;
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let run = |starts| Some(pb::Run { starts, nonce: 1 });
     let asked = cluster.status(0).await.expect("answers");
     let speaks = cluster.status(1).await.expect("answers");
@@ -375,5 +376,5 @@ async fn a_member_s_certificate_speaks_for_that_member_alone() {
         let says = answer.message.contains("the certificate of node-2 must name it");
         assert_eq!(says, is_refused_for_it, "{shows}: {answer:?}");
     }
-    peace.expect_untouched(&cluster, "somebody with another member's certificate").await;
+    baseline.expect_untouched(&cluster, "somebody with another member's certificate").await;
 }

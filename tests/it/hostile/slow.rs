@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Cluster, PATIENCE, PATIENT, Peace, Peak, Raw, Request, Settings, Workload, alone, eventually, may_open,
-    open_files,
+    Baseline, Cluster, PATIENCE, PATIENT, Peak, Raw, Request, Settings, Workload, alone, eventually,
+    may_open, open_files,
 };
 
 /// The number of slow clients of each kind, at the leader.
@@ -54,8 +54,8 @@ fn beginnings() -> Vec<(&'static str, Vec<u8>)> {
 async fn slow_clients_are_cut_off_while_others_are_served() {
     let _alone = alone().await;
     let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
-    let peace = Peace::of(&cluster).await;
-    let port = cluster.port(peace.leader());
+    let baseline = Baseline::of(&cluster).await;
+    let port = cluster.port(baseline.leader());
     let (mut slow, mut drips) = (Vec::new(), Vec::new());
     for (told, beginning) in beginnings() {
         for n in 0..SLOW_CLIENTS {
@@ -83,9 +83,9 @@ async fn slow_clients_are_cut_off_while_others_are_served() {
         }
     }
     workload.finish().await;
-    peace.expect_kept(&cluster, "slow clients").await;
+    baseline.expect_kept(&cluster, "slow clients").await;
     cluster.wait_equal_hashes().await;
-    cluster.get(peace.leader(), "/key/never").await.expect(404);
+    cluster.get(baseline.leader(), "/key/never").await.expect(404);
 }
 
 /// Sends a request head byte by byte. Returns true when the server closes the connection.
@@ -112,7 +112,7 @@ async fn replies_that_nobody_reads_are_bounded() {
         cluster.put(leader, &format!("/key/large/{n}"), &large).await.expect(200);
     }
     cluster.put(leader, "/key/small", "1").await.expect(200);
-    let peace = Peace::of(&cluster).await;
+    let baseline = Baseline::of(&cluster).await;
     let memory = Peak::watch(cluster.pid(leader));
     let mut deaf = Vec::new();
     for n in 0..DEAF_READERS {
@@ -135,7 +135,7 @@ async fn replies_that_nobody_reads_are_bounded() {
     drop(deaf);
     // The memory is free again.
     cluster.ask_until(leader, Request::get("/v1/keys?prefix=large/"), 200).await;
-    peace.expect_kept(&cluster, "deaf readers").await;
+    baseline.expect_kept(&cluster, "deaf readers").await;
 }
 
 /// Pages grow a few at a time. A client gets 429 only while others are slow to read theirs.
@@ -171,8 +171,8 @@ async fn many_long_pages_at_once_are_bounded() {
 async fn bodies_that_never_end_are_bounded() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
-    let peace = Peace::of(&cluster).await;
-    let (leader, memory) = (peace.leader(), Peak::watch(cluster.pid(peace.leader())));
+    let baseline = Baseline::of(&cluster).await;
+    let (leader, memory) = (baseline.leader(), Peak::watch(cluster.pid(baseline.leader())));
     let head = "PUT /key/never HTTP/1.1\r\nHost: a\r\nContent-Length: 1500000\r\n\r\n";
     let body = [head.as_bytes(), &vec![b'1'; 1_400_000]].concat();
     let mut clients = Vec::new();
@@ -194,7 +194,7 @@ async fn bodies_that_never_end_are_bounded() {
     assert!(grown < MAX_GROWTH_BYTES, "{} MiB for bodies", grown >> 20);
     println!("{refused} of {ENDLESS_BODIES} bodies refused, {} MiB", grown >> 20);
     cluster.put(leader, "/key/small", "1").await.expect(200);
-    peace.expect_kept(&cluster, "endless bodies").await;
+    baseline.expect_kept(&cluster, "endless bodies").await;
     cluster.get(leader, "/key/never").await.expect(404);
 }
 

@@ -1,15 +1,15 @@
 //! The tools that all integration tests share: those of `bellwether_testkit`, and those that only these tests
 //! need.
 
+mod baseline;
 pub mod child;
-mod detour;
 mod etcd;
 mod files;
 mod lab;
 mod measure;
 mod observer;
-mod peace;
 mod program;
+mod proxy;
 mod raw;
 pub mod repository;
 mod up;
@@ -20,18 +20,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
+pub use baseline::Baseline;
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
     eventually, free_ports, wait_count,
 };
-pub use detour::{Detour, Detoured, Route};
 pub use etcd::Etcd;
 pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_struck};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_a_term};
-pub use peace::Peace;
 pub use program::{bellwether, client, done, search_path, told};
+pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
 pub use up::Up;
 pub use watch::Watch;

@@ -1,7 +1,7 @@
 //! The outside world behind replaceable interfaces: network, disk, wall clock, threads and randomness.
 //!
 //! A node is a restartable async function of its configuration and a [`World`], and touches nothing else.
-//! [`World::real`] builds the real world, and `testing/sim` builds simulated ones. Monotonic time is
+//! [`World::real`] builds the real world, and `tests/sim` builds simulated ones. Monotonic time is
 //! `tokio::time` everywhere, which a simulation controls directly.
 
 pub mod blocks;

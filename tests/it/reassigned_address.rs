@@ -1,21 +1,21 @@
 //! An address that leads to another node for a while, as when a host's address is given away.
 
-use crate::support::{Cluster, Detoured, Request, Route, others};
+use crate::support::{Cluster, ProxiedCluster, Request, Route, others};
 
 /// The other node refuses and keeps the connections open.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_to_the_wrong_member_is_given_up() {
-    let Detoured { cluster, detours, .. } =
-        Detoured::start(Cluster::new(3, &[]), Route::default(), Some(1000)).await;
+    let ProxiedCluster { cluster, proxies, .. } =
+        ProxiedCluster::start(Cluster::new(3, &[]), Route::default(), Some(1000)).await;
     let leader = cluster.wait_leader().await;
     let [follower, other] = others(leader);
-    let detour = &detours[follower];
+    let proxy = &proxies[follower];
     cluster.put(leader, "/key/before?ack=all", "1").await.expect(200);
 
-    detour.lead_to(cluster.port(other));
-    detour.cut_connections();
+    proxy.lead_to(cluster.port(other));
+    proxy.cut_connections();
     cluster.wait_told(leader, "is meant for member").await;
-    detour.lead_to(cluster.port(follower));
+    proxy.lead_to(cluster.port(follower));
     cluster.ask_until(leader, Request::put("/key/after?ack=all&timeout=1000", "1"), 200).await;
     cluster.wait_equal_hashes().await;
 }

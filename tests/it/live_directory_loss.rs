@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::put_back::keep_copy;
+use crate::disk_rollback::keep_copy;
 use crate::support::repository::read;
 use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
 

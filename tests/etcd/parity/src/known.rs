@@ -180,7 +180,7 @@ pub fn rewrite(of: &str, output: &str) -> String {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../../docs/reference/etcd-compatibility.md");
+    const PAGE: &str = include_str!("../../../../docs/reference/etcd-compatibility.md");
 
     #[test]
     fn the_page_has_every_difference() {

@@ -8,7 +8,7 @@ use super::Cluster;
 const MAX_LOG_LINES: usize = 20;
 
 /// The state of a cluster before the disturbance.
-pub struct Peace {
+pub struct Baseline {
     leader: usize,
     term: Value,
     hash: Value,
@@ -16,7 +16,7 @@ pub struct Peace {
     log_lines: Vec<usize>,
 }
 
-impl Peace {
+impl Baseline {
     pub async fn of(cluster: &Cluster) -> Self {
         let leader = cluster.wait_leader().await;
         let hash = cluster.wait_equal_hashes().await;

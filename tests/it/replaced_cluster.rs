@@ -3,7 +3,7 @@
 use bellwether_client::{Error, KeyRange, ReadOptions};
 use serde_json::json;
 
-use crate::put_back::{keep_copy, put_back};
+use crate::disk_rollback::{keep_copy, put_back};
 use crate::revert::pause;
 use crate::support::{Cluster, Request, client, done};
 

@@ -24,7 +24,7 @@ pub struct Route {
 }
 
 /// Forwards connections to a port that can be changed.
-pub struct Detour {
+pub struct Proxy {
     port: u16,
     target: Arc<AtomicU16>,
     cut: Arc<Notify>,
@@ -83,35 +83,35 @@ impl Link {
     }
 }
 
-/// A cluster whose members reach each other only through detours. The test reaches them directly.
-pub struct Detoured {
+/// A cluster whose members reach each other only through proxies. The test reaches them directly.
+pub struct ProxiedCluster {
     pub cluster: Cluster,
-    /// The detour in front of each node.
-    pub detours: Vec<Detour>,
+    /// The proxy in front of each node.
+    pub proxies: Vec<Proxy>,
     /// Replaces the long timeout of other tests. `None` is the default of the product.
     election_timeout_ms: Option<u64>,
 }
 
-impl Detoured {
+impl ProxiedCluster {
     pub async fn start(cluster: Cluster, route: Route, election_timeout_ms: Option<u64>) -> Self {
-        let mut detours = Vec::new();
+        let mut proxies = Vec::new();
         for port in cluster.ports() {
-            let detour = Detour::to(port).await;
-            detour.set(route);
-            detours.push(detour);
+            let proxy = Proxy::to(port).await;
+            proxy.set(route);
+            proxies.push(proxy);
         }
-        let detoured = Self { cluster, detours, election_timeout_ms };
-        for i in 0..detoured.cluster.len() {
-            detoured.start_node(i).await;
+        let proxied = Self { cluster, proxies, election_timeout_ms };
+        for i in 0..proxied.cluster.len() {
+            proxied.start_node(i).await;
         }
-        detoured
+        proxied
     }
 
     pub async fn start_node(&self, i: usize) {
         let url = |j: usize| {
             self.cluster
                 .url(j)
-                .replace(&format!(":{}", self.cluster.port(j)), &format!(":{}", self.detours[j].port))
+                .replace(&format!(":{}", self.cluster.port(j)), &format!(":{}", self.proxies[j].port))
         };
         let peers: Vec<String> = (0..self.cluster.len()).filter(|j| *j != i).map(url).collect();
         let mut env = self.cluster.env_of(i);
@@ -122,15 +122,15 @@ impl Detoured {
     }
 }
 
-impl Detour {
+impl Proxy {
     pub async fn to(target: u16) -> Self {
         let port = free_ports(1)[0];
         let listener = TcpListener::bind(("127.0.0.1", port)).await.expect("a free port");
         let target = Arc::new(AtomicU16::new(target));
         let link = Arc::new(Link { route: Mutex::default(), free_at: Mutex::new(Instant::now()) });
-        let detour = Self { port, target, cut: Arc::default(), connections: Arc::default(), link };
-        let (target, cut) = (detour.target.clone(), detour.cut.clone());
-        let (connections, link) = (detour.connections.clone(), detour.link.clone());
+        let proxy = Self { port, target, cut: Arc::default(), connections: Arc::default(), link };
+        let (target, cut) = (proxy.target.clone(), proxy.cut.clone());
+        let (connections, link) = (proxy.connections.clone(), proxy.link.clone());
         tokio::spawn(async move {
             while let Ok((caller, _)) = listener.accept().await {
                 connections.fetch_add(1, Ordering::Relaxed);
@@ -143,7 +143,7 @@ impl Detour {
                 });
             }
         });
-        detour
+        proxy
     }
 
     /// Changes the link, also for open connections.

@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::SmallRng;
 
-use crate::support::{Certs, Cluster, Detoured, PATIENCE, Request, Route, eventually};
+use crate::support::{Certs, Cluster, PATIENCE, ProxiedCluster, Request, Route, eventually};
 
 fn far(round_trip_ms: u64) -> Route {
     Route { round_trip: Duration::from_millis(round_trip_ms), ..Route::default() }
@@ -23,7 +23,7 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
     std::fs::write(&secret, "s".repeat(40)).expect("written");
     let env = [("ELECTION", policy), ("CLUSTER_SECRET_FILE", secret.to_str().expect("text"))];
     let cluster = Cluster::new(3, &env).with_tls(Certs::make(), None);
-    let Detoured { cluster, .. } = &Detoured::start(cluster, far(300), None).await;
+    let ProxiedCluster { cluster, .. } = &ProxiedCluster::start(cluster, far(300), None).await;
     assert_eq!(cluster.wait_leader().await, first, "{policy}: the first leader");
     eventually_writes(cluster, 1).await;
 
@@ -55,7 +55,8 @@ async fn default_settings_work_at_300_ms_with_tls_and_the_secret() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
-    let Detoured { cluster, .. } = &Detoured::start(Cluster::new(3, &[]), far(320), Some(350)).await;
+    let ProxiedCluster { cluster, .. } =
+        &ProxiedCluster::start(Cluster::new(3, &[]), far(320), Some(350)).await;
     let ready = cluster.wait_text(1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
     assert!(ready.contains("the round trip between members is"), "{ready}");
     assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
@@ -66,7 +67,7 @@ async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
     let env = [("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "10")];
-    let net = Detoured::start(Cluster::new(3, &env), Route::default(), Some(3000)).await;
+    let net = ProxiedCluster::start(Cluster::new(3, &env), Route::default(), Some(3000)).await;
     let cluster = &net.cluster;
     let leader = cluster.wait_leader().await;
     let wiped = (leader + 1) % 3;
@@ -78,7 +79,7 @@ async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
 
     cluster.kill9(wiped);
     cluster.wipe(wiped);
-    net.detours[wiped].set(Route { bytes_per_second: Some(500e3), ..Route::default() });
+    net.proxies[wiped].set(Route { bytes_per_second: Some(500e3), ..Route::default() });
     let writing = async {
         loop {
             cluster.put(leader, "/key/small", "1").await.expect(200);
@@ -104,12 +105,12 @@ async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_member_is_replaced_and_leads_again_under_load() {
     let cluster = Cluster::new(3, &[("ELECTION", "highest-id")]);
-    let net = Detoured::start(cluster, Route::default(), Some(3000)).await;
+    let net = ProxiedCluster::start(cluster, Route::default(), Some(3000)).await;
     let cluster = &net.cluster;
     let wiped = cluster.wait_leader().await;
     cluster.kill9(wiped);
     cluster.wipe(wiped);
-    net.detours[wiped].set(far(300));
+    net.proxies[wiped].set(far(300));
     let leader = cluster.wait_leader_other_than(wiped).await;
 
     let write = async |_| loop {
@@ -126,18 +127,19 @@ async fn a_distant_member_is_replaced_and_leads_again_under_load() {
 async fn a_leader_whose_large_packets_are_lost_is_replaced() {
     // Under this policy, the node would take the leadership back if it did not decline it.
     let cluster = Cluster::new(3, &[("ELECTION", "highest-id")]);
-    let Detoured { cluster, detours, .. } = &Detoured::start(cluster, Route::default(), Some(1000)).await;
+    let ProxiedCluster { cluster, proxies, .. } =
+        &ProxiedCluster::start(cluster, Route::default(), Some(1000)).await;
     let old = cluster.wait_leader().await;
     cluster.put(old, "/key/a?ack=all", "1").await.expect(200);
 
     let black_hole = Route { largest_packet_bytes: Some(4000), ..Route::default() };
-    (0..3).filter(|i| *i != old).for_each(|i| detours[i].set(black_hole));
+    (0..3).filter(|i| *i != old).for_each(|i| proxies[i].set(black_hole));
     let large = format!("\"{}\"", "x".repeat(20_000));
     cluster.put(old, "/key/large?timeout=100ms", &large).await.expect(504);
     let new = cluster.wait_leader_other_than(old).await;
     eventually_writes(cluster, new).await;
     cluster.wait_text(old, "/readyz", "Check the MTU").await;
 
-    detours.iter().for_each(|detour| detour.set(Route::default()));
+    proxies.iter().for_each(|proxy| proxy.set(Route::default()));
     cluster.wait_text(old, "/status", "\"role\":\"leader\"").await;
 }

@@ -1,6 +1,6 @@
 //! Connects `docs/reference/guarantees.md` to the tests that check it.
 //!
-//! `promises.txt` lists the tests of each guarantee. This module checks that they exist, and generates the
+//! `guarantees.txt` lists the tests of each guarantee. This module checks that they exist, and generates the
 //! appendix `docs/internals/guarantee-tests.md` from the list. `TEST_BLESS=1` rewrites the appendix.
 
 use std::collections::BTreeSet;
@@ -9,14 +9,14 @@ use std::fs;
 use crate::docs::{anchor, sources};
 use crate::support::repository::{read, root};
 
-const LIST: &str = include_str!("promises.txt");
+const LIST: &str = include_str!("guarantees.txt");
 /// The list has more names than this. If fewer are found, it writes them in another way.
 const MANY: usize = 200;
 
 const HEAD: &str = "\
 # The tests behind the guarantees
 
-<!-- Generated from tests/it/promises.txt by `just bless`; don't edit. -->
+<!-- Generated from tests/it/guarantees.txt by `just bless`; don't edit. -->
 
 To run a test, use `cargo test --workspace NAME -- --include-ignored`. A *counter-test* removes a protection and
 shows what then goes wrong. Tests of full disks need root, and are skipped without it.
@@ -94,7 +94,7 @@ fn every_promise_names_a_test_that_is_there() {
     let (tests, functions) = (tests_in(LIST), functions_in(&sources));
     assert!(tests.len() > MANY, "only {} names were found", tests.len());
     let missing: Vec<&str> = tests.difference(&functions).copied().collect();
-    assert!(missing.is_empty(), "promises.txt names tests that do not exist:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "guarantees.txt names tests that do not exist:\n{}", missing.join("\n"));
 }
 
 #[test]
