@@ -76,16 +76,13 @@ docs:
     mv target/surfaces.md docs/reference/routes.md
     cargo doc --workspace --no-deps --document-private-items
 
-# Ten times more writers than a cluster serves, for a minute. The data lies in the target directory, because the
-# usual one may be in memory.
+# Ten times more writers than a cluster serves, for a minute.
 overload seconds="60":
-    mkdir -p target
-    TMPDIR=$PWD/target TEST_OVERLOAD_SECONDS={{seconds}} cargo test --release --test it a_minute_of_overload -- --ignored --nocapture
+    TEST_OVERLOAD_SECONDS={{seconds}} .ci/full overload
 
 # Ten minutes of 64 writers on a healthy cluster, which must not elect another leader.
 soak seconds="600":
-    mkdir -p target
-    TMPDIR=$PWD/target TEST_SOAK_SECONDS={{seconds}} cargo test --release --test it under_load_elects -- --ignored --nocapture
+    TEST_SOAK_SECONDS={{seconds}} .ci/full soak
 
 # Compares Bellwether with etcd and ZooKeeper on this machine, which must be idle. Writes bench/results/ordinary.md.
 bench *options:

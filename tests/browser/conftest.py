@@ -8,10 +8,14 @@ import signal
 
 import pytest
 from playwright.sync_api import Error, expect, sync_playwright
-from support import DEADLINE_SECONDS, Cluster
+from support import Cluster
+from testkit import DEADLINE_SECONDS
 
 PICTURES = pathlib.Path(os.environ["BROWSER_TESTS"])
 WIDE = {"width": 1360, "height": 900}
+
+# These make the pictures of the documentation, on request.
+collect_ignore = [] if os.environ.get("PICTURES") else ["test_pictures.py"]
 
 expect.set_options(timeout=DEADLINE_SECONDS * 1000)
 # As after Ctrl-C, so that what runs is stopped.

@@ -4,41 +4,16 @@ import base64
 import contextlib
 import json
 import os
-import random
-import socket
 import subprocess
-import time
 import urllib.error
 import urllib.request
 
+from testkit import eventually, free_ports
+
 BELLWETHER = os.environ["BELLWETHER"]
 NODES = 3
-# Generous: only a test that fails waits so long.
-DEADLINE_SECONDS = 40
 # On a busy machine a node that gets no processor for a second is not a lost leader.
 ELECTION_TIMEOUT_MS = 3000
-
-
-def eventually(attempt):
-    """Repeats a question until its answer is true, and returns that answer."""
-    end = time.monotonic() + DEADLINE_SECONDS
-    while not (answer := attempt()):
-        assert time.monotonic() < end, f"not within {DEADLINE_SECONDS} s: {attempt.__name__}"
-        time.sleep(0.05)
-    return answer
-
-
-def free_ports(nodes=NODES):
-    """Finds a free port for each node, in a row, and returns the first."""
-    while True:
-        # Below those that the system gives to connections.
-        first = random.randrange(12_000, 32_000)
-        try:
-            for port in range(first, first + nodes):
-                socket.create_server(("127.0.0.1", port)).close()
-            return first
-        except OSError:
-            continue
 
 
 def log_in(page, user, password):
@@ -53,7 +28,7 @@ class Cluster:
 
     def __init__(self, place, *flags, nodes=NODES):
         self.nodes = nodes
-        self.port = free_ports(nodes)
+        self.port = free_ports(nodes)[0]
         self.url = f"http://localhost:{self.port}"
         self.log = place / "up.log"
         command = [BELLWETHER, "up", "--port", str(self.port), "--data-dir", place / "data", *flags]

@@ -5,7 +5,8 @@ import subprocess
 
 import pytest
 from playwright.sync_api import expect
-from support import BELLWETHER, eventually, free_ports
+from support import BELLWETHER
+from testkit import eventually, free_ports
 
 
 def cells(page, label):
@@ -174,7 +175,7 @@ def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
 @pytest.fixture
 def pods(tmp_path):
     """The URL of a cluster whose members are named like the pods of a StatefulSet."""
-    first = free_ports()
+    first = free_ports(3)[0]
     urls = [f"http://127.0.0.1:{first + index}" for index in range(3)]
     processes = []
     for index in range(3):

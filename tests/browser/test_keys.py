@@ -7,7 +7,7 @@ import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually
+from testkit import eventually
 
 
 def open_key(page, cluster, key):

@@ -4,7 +4,7 @@ import re
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually
+from testkit import eventually
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ import tomllib
 
 import pytest
 from playwright.sync_api import expect
-from support import BELLWETHER, DEADLINE_SECONDS, Cluster, eventually
+from support import BELLWETHER, Cluster
+from testkit import DEADLINE_SECONDS, eventually
 
 # Members come and go.
 pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 503")

@@ -9,7 +9,8 @@ import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually, log_in
+from support import log_in
+from testkit import eventually
 
 
 class Forwarder:

@@ -4,7 +4,7 @@ import re
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually
+from testkit import eventually
 
 # In the first page of each file that etcd's tools read, behind the page's own header.
 BOLT_MAGIC = bytes.fromhex("edda0ced")

@@ -4,7 +4,8 @@ import re
 
 import pytest
 from playwright.sync_api import expect
-from support import Cluster, eventually
+from support import Cluster
+from testkit import eventually
 
 LAPTOP = {"width": 1366, "height": 768}
 

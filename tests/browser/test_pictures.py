@@ -12,7 +12,7 @@ from playwright.sync_api import expect
 from support import BELLWETHER
 
 PLACE = os.environ.get("PICTURES")
-pytestmark = [pytest.mark.skipif(not PLACE, reason="no pictures are wanted"), pytest.mark.expects("net::ERR_")]
+pytestmark = pytest.mark.expects("net::ERR_")
 SIZE = {"width": 1200, "height": 860}
 
 

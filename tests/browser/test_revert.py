@@ -7,7 +7,7 @@ import zoneinfo
 
 import pytest
 from playwright.sync_api import expect
-from support import eventually
+from testkit import eventually
 
 HOSTILE = "<img src=x onerror=alert(1)>\n\x1b[2J"
 ZONE = "America/New_York"

@@ -4,7 +4,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from conftest import WIDE
 from playwright.sync_api import expect
-from support import eventually
+from testkit import eventually
 
 SCREENS = ["overview", "cluster", "keys/config%2Flimits", "operate", "lab"]
 PHONE = {"width": 390, "height": 844}

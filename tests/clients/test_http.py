@@ -2,9 +2,7 @@
 
 import importlib
 import os
-import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,28 +11,17 @@ import httpx
 import pytest
 from prometheus_client import parser
 from prometheus_client.openmetrics import parser as openmetrics
-
-DEADLINE_SECONDS = 60
-
-
-def is_ready(url: str) -> bool:
-    try:
-        return httpx.put(f"{url}/key/ready", json=True).is_success
-    except httpx.TransportError:
-        return False
+from testkit import eventually, free_ports
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    [port] = free_ports(1)
     flags = ["--node-id", "node-1", "--listen", "127.0.0.1", "--port", str(port)]
     with subprocess.Popen([os.environ["BELLWETHER"], "serve", *flags], cwd=tmp_path_factory.mktemp("node")) as process:
         try:
-            url, end = f"http://127.0.0.1:{port}", time.monotonic() + DEADLINE_SECONDS
-            while not is_ready(url):
-                assert time.monotonic() < end, "the node does not start"
-                time.sleep(0.05)
+            url = f"http://127.0.0.1:{port}"
+            eventually(lambda: httpx.put(f"{url}/key/ready", json=True).is_success, ignoring=(httpx.TransportError,))
             yield url
         finally:
             process.terminate()

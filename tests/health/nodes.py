@@ -10,20 +10,12 @@ import signal
 import subprocess
 import tempfile
 import threading
-import time
 
 from hosts import Hosts, run
+from testkit import eventually
 
 PROGRAM = os.environ["BELLWETHER"]
 PORT = 4000
-
-
-def wait_for(condition, seconds=30):
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "a condition of the scenario did not come true"
-        time.sleep(0.05)
-    return result
 
 
 class Nodes(contextlib.ExitStack):
@@ -42,7 +34,7 @@ class Nodes(contextlib.ExitStack):
             self.start(i)
         self.callback(self.end)
         try:
-            wait_for(lambda: all(self.is_ready(i) for i in range(3)))
+            eventually(lambda: all(self.is_ready(i) for i in range(3)))
         except AssertionError as error:
             with self:
                 raise AssertionError("".join(self.path(i, "log").read_text() for i in range(3))) from error
@@ -95,7 +87,7 @@ class Nodes(contextlib.ExitStack):
 
     def roles(self):
         """The leader, and then the followers."""
-        leader = wait_for(lambda: [i for i in range(3) if b'"role":"leader"' in self.ask(i, "GET", "/status")[1]])[0]
+        leader = eventually(lambda: [i for i in range(3) if b'"role":"leader"' in self.ask(i, "GET", "/status")[1]])[0]
         return [leader, *(i for i in range(3) if i != leader)]
 
     def repeat(self, action, pause):

@@ -13,7 +13,8 @@ import tempfile
 import time
 
 from hosts import run
-from nodes import PROGRAM, Nodes, wait_for
+from nodes import PROGRAM, Nodes
+from testkit import eventually, report_skip
 
 PROMISED_SECONDS = 15
 ANY = None
@@ -50,7 +51,7 @@ def large_packets(nodes, leader, *_):
 def no_entries(nodes, leader, follower, _):
     nodes.write(leader)
     nodes.drop(follower, "meta length > 1000")
-    wait_for(lambda: not nodes.is_ready(follower), PROMISED_SECONDS)
+    eventually(lambda: not nodes.is_ready(follower), PROMISED_SECONDS)
     return leader, "large-packets", ANY
 
 
@@ -75,7 +76,7 @@ def leaders_crash(nodes, leader, *_):
         victim = nodes.roles()[0]
         nodes.stop(victim)
         nodes.start(victim)
-        wait_for(lambda victim=victim: nodes.is_ready(victim))
+        eventually(lambda victim=victim: nodes.is_ready(victim))
         time.sleep(1)
     return leader, "restarts", ANY
 
@@ -130,11 +131,11 @@ def lost_disks(nodes, leader, *followers):
     for i in followers:
         nodes.stop(i)
         nodes.wipe(i)
-    wait_for(lambda: not nodes.is_ready(leader))
+    eventually(lambda: not nodes.is_ready(leader))
     for i in followers:
         nodes.start(i)
     try:
-        wait_for(lambda: "bellwether recover" in json.dumps(nodes.doctor(leader)), PROMISED_SECONDS)
+        eventually(lambda: "bellwether recover" in json.dumps(nodes.doctor(leader)), PROMISED_SECONDS)
     except AssertionError as error:
         logs = [nodes.path(i, "log").read_text()[-1500:] for i in range(3)]
         raise AssertionError(nodes.doctor(leader)["findings"], *logs) from error
@@ -162,10 +163,10 @@ def wrong_secret(nodes, leader, follower, _):
 
 @scenario([[0, 0, 400], [0, 0, 400], [400, 400, 0]])
 def slow_leader_and_far_follower(nodes, *_):
-    wait_for(lambda: nodes.roles()[0] == 0 or not nodes.ask(nodes.roles()[0], "POST", "/v1/leader?to=node-1"))
+    eventually(lambda: nodes.roles()[0] == 0 or not nodes.ask(nodes.roles()[0], "POST", "/v1/leader?to=node-1"))
     nodes.write(0)
     nodes.path(0, "slow").touch()
-    wait_for(lambda: "slow-disk" in json.dumps(nodes.doctor(0)), PROMISED_SECONDS)
+    eventually(lambda: "slow-disk" in json.dumps(nodes.doctor(0)), PROMISED_SECONDS)
     assert "leader move" not in json.dumps(nodes.doctor(0))
     return 0, "slow-disk", [0]
 
@@ -196,7 +197,7 @@ def quiet_after_rolling_restarts(nodes, leader, *_):
     for i in [0, 1, 2] * 2:
         nodes.stop(i, signal.SIGTERM)
         nodes.start(i)
-        wait_for(lambda i=i: nodes.is_ready(i))
+        eventually(lambda i=i: nodes.is_ready(i))
     return leader, None, []
 
 
@@ -211,7 +212,7 @@ def paste(nodes, asked, finding):
     if done.returncode:
         return {"its advice fails": command, "with": done.stderr}
     if finding["cause"] == "alarm":
-        wait_for(lambda: nodes.ask(asked, "PUT", "/key/a?forward=true", "1")[0] == 200)
+        eventually(lambda: nodes.ask(asked, "PUT", "/key/a?forward=true", "1")[0] == 200)
     return None
 
 
@@ -250,7 +251,7 @@ def main():
             try:
                 wrong = [problem for _ in range(arguments.rounds) if (problem := play(name, library))]
             except CannotRunError as why:
-                print(f"health: {name} is skipped, {why}", flush=True)
+                failed |= not report_skip(f"health/{name}", str(why))
                 continue
             print(f"{name}: right in {arguments.rounds - len(wrong)} of {arguments.rounds}", *wrong, flush=True)
             failed |= len(wrong) * 10 > arguments.rounds

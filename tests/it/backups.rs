@@ -81,6 +81,7 @@ async fn slow_save(cluster: &Cluster, file: &Path) -> Child {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a large download: .ci/run slow"]
 async fn a_backup_goes_on_with_another_node() {
     let cluster = Cluster::started(3, &[]).await;
     fill(&cluster).await;
@@ -229,6 +230,7 @@ async fn a_backup_is_written_to_what_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a large restore: .ci/run slow"]
 async fn an_interrupted_restore_becomes_no_empty_cluster() {
     let old = Cluster::started(1, &[]).await;
     let dir = tempfile::tempdir().expect("a directory");
@@ -266,6 +268,7 @@ async fn an_interrupted_restore_becomes_no_empty_cluster() {
 
 /// What was written meanwhile is not in it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a large download: .ci/run slow"]
 async fn a_download_goes_on_where_its_connection_broke() {
     let cluster = Cluster::started(1, &[]).await;
     // More data than the connection buffers by itself.

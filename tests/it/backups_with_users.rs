@@ -45,6 +45,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a token to expire: .ci/run slow"]
 async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     let (cluster, home) = with_users(&[("AUTH_TOKEN_TTL", "2")]).await;
     let (home, schedule) = (home.path(), "snapshot save --every 4s backups");

@@ -40,6 +40,7 @@ fn number(outcome: &Value, field: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one run for each workload: .ci/run slow"]
 async fn every_workload_runs_in_both_protocols() {
     let cluster = Cluster::started(3, &[PATIENT]).await;
     for (protocol, workloads) in [

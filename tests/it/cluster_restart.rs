@@ -67,11 +67,13 @@ async fn kill_all_and_restart(env: &[(&str, &str)], one_by_one: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "many rounds: .ci/run slow"]
 async fn all_killed_and_restarted_at_once() {
     kill_all_and_restart(&[], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "many rounds: .ci/run slow"]
 async fn all_killed_and_restarted_one_by_one() {
     kill_all_and_restart(&[], true).await;
 }

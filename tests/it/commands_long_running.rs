@@ -3,6 +3,7 @@
 mod children;
 
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use bellwether_client::{KeyRange, LeaseId, Op, ReadOptions, Txn, Value, WriteOptions};
 use rustix::process::Signal;
 use serde_json::Value as Json;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
 use crate::support::child::{command, end, finish, lines, next, signal};
@@ -18,9 +20,18 @@ use crate::support::{Cluster, PATIENCE, client, env_number, eventually, wait_cou
 /// The leaders that die while a watch goes on. `TEST_KILLS=10` kills more.
 const KILLS: u64 = 3;
 
-/// Starts a command with all nodes as its endpoints. Its standard output is captured.
+/// Starts a command with all nodes as its endpoints. Its standard output is captured, and its errors appear only if
+/// the test fails.
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
-    command(cluster).args(arguments).spawn().expect("the binary under test starts")
+    let child = command(cluster).args(arguments).stderr(Stdio::piped()).spawn();
+    let mut child = child.expect("the binary under test starts");
+    let mut errors = BufReader::new(child.stderr.take().expect("captured")).lines();
+    tokio::spawn(async move {
+        while let Ok(Some(line)) = errors.next_line().await {
+            eprintln!("{line}");
+        }
+    });
+    child
 }
 
 /// Runs a command to its end. Returns its exit code and its output.

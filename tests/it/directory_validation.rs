@@ -129,11 +129,13 @@ async fn matrix(how: End, pairs: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one start for each kind of damage: .ci/run slow"]
 async fn after_a_stop_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Stopped, SOME_PAIRS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one start for each kind of damage: .ci/run slow"]
 async fn after_a_crash_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Killed, SOME_PAIRS).await;
 }

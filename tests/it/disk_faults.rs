@@ -1,19 +1,16 @@
 //! Full and broken disks under real processes. Writes are refused in time, or the node stops. No acknowledged
 //! write is lost, and the other nodes continue.
 //!
-//! Full disks are small file systems in memory, which only root can mount. Without root, these tests say that
-//! they are skipped. Errors come from `/v1/lab/disk`.
+//! Full disks are small file systems in memory. Errors come from `/v1/lab/disk`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
-    others, wait_disk_struck,
+    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
+    eventually, others, skip, wait_disk_struck,
 };
 
 /// The size has room for the table, a few segments of the log, and the reserve.
@@ -30,60 +27,6 @@ const STUCK_MS: u64 = 60_000;
 /// More values than a small disk can hold.
 const MANY_VALUES: usize = 2 * DISK_BYTES as usize / VALUE_BYTES;
 
-/// A small file system in memory, which is removed when it is dropped.
-pub struct SmallDisk {
-    at: PathBuf,
-}
-
-impl SmallDisk {
-    /// Mounts the file system. Without root, prints a message and returns `None`.
-    fn mount(at: &Path) -> Option<Self> {
-        fs::create_dir_all(at).expect("a directory of the test's own");
-        let size = format!("size={DISK_BYTES}");
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "bellwether-test"]).arg(at).output();
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self { at: at.to_owned() }),
-            Ok(output) => {
-                println!("skipped: cannot mount a small disk: {}", String::from_utf8_lossy(&output.stderr));
-                None
-            }
-            Err(error) => {
-                println!("skipped: cannot mount a small disk: {error}");
-                None
-            }
-        }
-    }
-
-    fn free(&self) -> u64 {
-        let stat = rustix::fs::statvfs(&self.at).expect("a mounted disk");
-        stat.f_bavail * stat.f_frsize
-    }
-
-    /// Fills the file system until at most `left` bytes are free.
-    pub fn fill(&self, left: u64) {
-        let ballast = vec![0; self.free().saturating_sub(left) as usize];
-        // The node may write at the same time. Then this write ends early, with a full disk.
-        let _ = fs::write(self.ballast(), ballast);
-        assert!(self.free() <= left, "{} bytes are free", self.free());
-    }
-
-    pub fn make_room(&self) {
-        fs::remove_file(self.ballast()).expect("it was filled");
-    }
-
-    fn ballast(&self) -> PathBuf {
-        self.at.join("ballast")
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Unmounts lazily, because a node may still use the file system.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.at).status();
-    }
-}
-
 /// Three nodes, each on a small disk. The disks are dropped before the cluster.
 pub struct Cramped {
     pub disks: Vec<SmallDisk>,
@@ -91,9 +34,12 @@ pub struct Cramped {
 }
 
 impl Cramped {
+    /// Reports a skip and returns `None` if no small disk can be mounted here.
     pub async fn started(env: &[(&str, &str)]) -> Option<Self> {
         let cluster = Cluster::new(3, env);
-        let disks = (0..3).map(|i| SmallDisk::mount(&cluster.data_dir(i))).collect::<Option<_>>()?;
+        let disks: Result<_, _> =
+            (0..3).map(|i| SmallDisk::mount(&cluster.data_dir(i), DISK_BYTES)).collect();
+        let disks = disks.inspect_err(|why| skip(&format!("no small disk can be mounted: {why}"))).ok()?;
         cluster.start_all().await;
         cluster.wait_leader().await;
         Some(Self { disks, cluster: Arc::new(cluster) })
@@ -273,6 +219,7 @@ impl Lab {
 
 /// One fault after another, each on a leader and on a follower, while clients write.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one cluster for each fault: .ci/run slow"]
 async fn a_disk_that_fails_ends_its_node_and_loses_nothing() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
@@ -466,6 +413,7 @@ async fn a_follower_shows_nothing_that_its_own_disk_does_not_have() {
 /// A large table takes minutes to install. Here a slow sync takes longer than a leader keeps entries for a member
 /// that does not answer.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a slow disk: .ci/run slow"]
 async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
     let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
     let cluster = &lab.cluster;
@@ -507,6 +455,7 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
 
 /// The log takes all writes, but the table gets none of them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a slow disk: .ci/run slow"]
 async fn writes_are_refused_when_the_disk_does_not_keep_up() {
     let lab = Lab { cluster: Arc::new(Cluster::started(1, &[("LAB", "true")]).await) };
     let cluster = &lab.cluster;

@@ -3,7 +3,7 @@
 //!
 //! | block | what the test does |
 //! |---|---|
-//! | `sh` with a line `bellwether up ...` but no `--run` | starts the page's cluster with these flags, as in another terminal |
+//! | `sh` with a command `bellwether up ...` but no `--run` | starts the page's cluster with these flags, as in another terminal |
 //! | other `sh` | runs it |
 //! | `console` | runs each line after `$ `, and compares standard output with the following lines |
 //! | after `<!-- not run: REASON -->` | skips it, because it needs other machines or programs |
@@ -57,8 +57,9 @@ impl Script {
     }
 
     fn add_shell(&mut self, place: String, block: &[&str]) {
-        let mut lines = block.iter().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        match lines.find(|words| words.starts_with(&["bellwether", "up"]) && !words.contains(&"--run")) {
+        let commands = block.iter().flat_map(|line| line.split(" && "));
+        let mut commands = commands.map(|command| command.split_whitespace().collect::<Vec<_>>());
+        match commands.find(|words| words.starts_with(&["bellwether", "up"]) && !words.contains(&"--run")) {
             Some(words) => self.up_flags = words[2..].iter().map(ToString::to_string).collect(),
             None => self.steps.push(Step { place, command: block.join("\n"), expected: Vec::new() }),
         }
@@ -152,6 +153,7 @@ async fn the_tutorial() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one cluster for each guide: .ci/run slow"]
 async fn every_guide() {
     let mut steps = 0;
     for guide in entries("docs/guides") {

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::support::{
     Cluster, Lab, PATIENCE, PATIENT, ProxiedCluster, Request, Route, Session, alone, as_user, bellwether,
-    cut, eventually, others, slow, told,
+    cut, eventually, others, skip, slow, told,
 };
 
 /// The time in which a finding must follow its cause.
@@ -198,7 +198,7 @@ async fn a_hung_small_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn slow_disks() {
     let _alone = alone().await;
     let (lab, leader, _, _load) = busy_lab().await;
@@ -218,7 +218,7 @@ async fn a_cut_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes twenty seconds"]
+#[ignore = "takes twenty seconds: .ci/run faults"]
 async fn slow_links() {
     let _alone = alone().await;
     let (lab, leader, follower, _load) = busy_lab().await;
@@ -229,7 +229,7 @@ async fn slow_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_lagging_member() {
     let _alone = alone().await;
     let (lab, leader, follower, _load) = busy_lab().await;
@@ -252,7 +252,7 @@ async fn a_lagging_member() {
 
 /// A CPU limit stops a process for most of each period, and so does this test.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_starved_leader_and_the_command_that_avoids_it() {
     let _alone = alone().await;
     let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
@@ -283,7 +283,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn frequent_elections() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[]).await;
@@ -297,7 +297,7 @@ async fn frequent_elections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps the machine busy"]
+#[ignore = "keeps the machine busy: .ci/run faults"]
 async fn a_heavy_client() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
@@ -337,7 +337,7 @@ async fn low_memory() {
     std::fs::write(&script, text).expect("written");
     std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("changed");
     if !Command::new("sh").arg(&script).arg("--version").output().expect("a shell").status.success() {
-        return println!("doctor: low_memory is skipped, this user cannot create a mount namespace");
+        return skip("this user cannot create a mount namespace");
     }
 
     let cluster = Cluster::new(1, &[]);
@@ -412,7 +412,7 @@ async fn stays_calm(cluster: &Cluster) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps the machine busy"]
+#[ignore = "keeps the machine busy: .ci/run faults"]
 async fn load_is_not_serious() {
     let _alone = alone().await;
     let cluster = Cluster::started(3, &[PATIENT]).await;
@@ -421,7 +421,7 @@ async fn load_is_not_serious() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes twenty seconds"]
+#[ignore = "takes twenty seconds: .ci/run faults"]
 async fn distance_is_explained_but_not_serious() {
     let _alone = alone().await;
     let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };

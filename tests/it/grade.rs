@@ -47,11 +47,13 @@ fn fails_at(stage: &str, words: &str, flags: &[&str], changes: &[(&str, &str)]) 
 }
 
 #[test]
+#[ignore = "a whole grading: .ci/run slow"]
 fn the_example_node_passes_the_basic_level_but_loses_an_acknowledged_write() {
     fails_at("durability", "only when a majority has stored it", &["--level", "raft"], &[]);
 }
 
 #[test]
+#[ignore = "a whole grading: .ci/run slow"]
 fn bellwether_passes_every_level() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut grader = grader(dir.path(), &["--level", "raft", "--junit", "grade.xml"], &[PROGRAM, "serve"]);
@@ -174,6 +176,7 @@ fn a_failed_grading_fails_even_if_nobody_reads_its_output() {
 }
 
 #[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
 fn a_node_that_does_not_start_is_explained() {
     for (right, wrong, words) in [
         ("def run(self) -> None:", "def run(self) -> None", "has a syntax error"),

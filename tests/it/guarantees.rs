@@ -19,7 +19,7 @@ const HEAD: &str = "\
 <!-- Generated from tests/it/guarantees.txt by `just bless`; don't edit. -->
 
 To run a test, use `cargo test --workspace NAME -- --include-ignored`. A *counter-test* removes a protection and
-shows what then goes wrong. Tests of full disks need root, and are skipped without it.
+shows what then goes wrong.
 `tests/containers/run` also cuts off a leader and a follower in real containers. Four tests cover many cases:
 
 | short name | test | what it does |

@@ -48,7 +48,10 @@ async fn a_lock_is_acquired_renewed_and_released() {
     cluster.get(1, JOBS).await.expect_json(200, known);
 
     // Somebody else is refused at once, or after its wait, and leaves no place and no lease behind.
-    let leases = async || cluster.get(2, "/v1/leases").await.expect(200).json()["leases"].clone();
+    let leases = async || -> Vec<Value> {
+        let reply = cluster.get(2, "/v1/leases").await.expect(200).json();
+        reply["leases"].as_array().expect("a list").iter().map(|lease| lease["lease"].clone()).collect()
+    };
     let before = leases().await;
     let refused = json!({"code": "held", "outcome": "not_applied"});
     post(&cluster, 1, JOBS).await.expect_json(409, refused.clone());

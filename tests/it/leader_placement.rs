@@ -23,6 +23,7 @@ async fn wait_reason(cluster: &Cluster, i: usize, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_node() {
     let (cluster, priorities) = (Arc::new(Cluster::new(3, &[])), [0, 1, 5]);
     for (i, priority) in priorities.into_iter().enumerate() {

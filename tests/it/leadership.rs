@@ -103,6 +103,7 @@ async fn a_leader_that_slept_serves_no_stale_read() {
 const LONG_SLEEP: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits under load: .ci/run slow"]
 async fn a_leader_that_sleeps_under_load_loses_nothing() {
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let observer = Observer::start(&cluster.ports());
@@ -170,6 +171,7 @@ async fn a_leader_without_followers_says_so() {
 
 /// The counter-test: the same cluster with running followers keeps its leader and has no election.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits under load: .ci/run slow"]
 async fn a_healthy_loaded_cluster_elects_nobody() {
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let leader = cluster.wait_leader().await;

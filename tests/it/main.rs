@@ -12,6 +12,7 @@ mod backups_with_users;
 mod bench;
 mod bootstrap;
 mod campaigns;
+mod ci_scripts;
 mod cluster_restart;
 mod command_line;
 mod commands_data;

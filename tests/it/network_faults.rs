@@ -104,6 +104,7 @@ async fn a_delay_of_every_node_is_added_to_a_write_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
@@ -135,12 +136,14 @@ async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
 
 /// The leader can send but not receive. Its followers must not stay loyal to it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn a_leader_that_hears_nobody_is_replaced() {
     one_way_at_the_leader(json!({"receive": {"cut": true}})).await;
 }
 
 /// The leader can receive but not send.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn a_leader_that_nobody_hears_is_replaced() {
     one_way_at_the_leader(json!({"send": {"cut": true}})).await;
 }

@@ -7,8 +7,6 @@ use serde_json::json;
 
 use crate::support::{Cluster, Request, env_number};
 
-/// The program, unless the variable `SCHEMATHESIS` names another one. `pip install schemathesis` installs it.
-const PROGRAM: &str = "schemathesis";
 /// Enough requests for each operation to find a wrong type. `TEST_EXAMPLES=500` searches longer.
 const DEFAULT_EXAMPLES: u64 = 20;
 /// The operations that are left out: streams never end, and changes of the members would end the cluster.
@@ -42,12 +40,9 @@ async fn each_described_request_is_served() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Schemathesis: .ci/full conformance"]
 async fn schemathesis_finds_no_disagreement() {
-    let program = std::env::var("SCHEMATHESIS").unwrap_or_else(|_| PROGRAM.to_owned());
-    if Command::new(&program).arg("--version").output().is_err() {
-        println!("openapi: skipped, {program} is not installed");
-        return;
-    }
+    let program = std::env::var_os("TEST_SCHEMATHESIS").expect("tests/schema/conformance sets it");
     let _alone = crate::support::alone().await;
     let node = Cluster::started(1, &[]).await;
     let dir = tempfile::tempdir().expect("a temporary directory");

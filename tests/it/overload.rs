@@ -19,8 +19,9 @@ use crate::support::{
     open_files, resident_bytes,
 };
 
-/// The default, which the other tests make longer.
+/// The defaults, which the other tests change.
 const DEFAULT_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "350");
+const DEFAULT_SEGMENTS: (&str, &str) = ("LOG_SEGMENT_BYTES", "64MiB");
 /// The limit of concurrent requests in the overloaded cluster. Ten times as many writers use it.
 const SERVED_AT_ONCE: usize = 32;
 const TIMES: usize = 10;
@@ -221,11 +222,13 @@ fn p99(latencies: &Mutex<Vec<Duration>>) -> Duration {
 
 /// The limits of the latencies are ratios, so they hold on any machine that does nothing else.
 #[tokio::test]
-#[ignore = "takes more than a minute on an idle machine; run `just overload`"]
+#[ignore = "needs an idle machine: .ci/full overload"]
 async fn a_minute_of_overload_keeps_its_limits() {
     let window = Duration::from_secs(env_number("TEST_OVERLOAD_SECONDS", 60));
     let served_at_once = LONG_SERVED_AT_ONCE.to_string();
-    let cluster = Cluster::started(3, &[DEFAULT_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
+    let cluster =
+        Cluster::started(3, &[DEFAULT_TIMEOUT, DEFAULT_SEGMENTS, ("MAX_INFLIGHT_REQUESTS", &served_at_once)])
+            .await;
     let baseline = Baseline::of(&cluster).await;
     let calm = write_for(CALM, &cluster, baseline.leader(), LONG_SERVED_AT_ONCE).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
@@ -246,10 +249,10 @@ async fn a_minute_of_overload_keeps_its_limits() {
 
 /// The term shows every election, however short it was, because terms never go back.
 #[tokio::test]
-#[ignore = "takes ten minutes on an idle machine; run `just soak`"]
+#[ignore = "takes ten minutes: .ci/full soak"]
 async fn a_healthy_cluster_under_load_elects_nobody() {
     let window = Duration::from_secs(env_number("TEST_SOAK_SECONDS", 600));
-    let cluster = Cluster::started(3, &[DEFAULT_TIMEOUT]).await;
+    let cluster = Cluster::started(3, &[DEFAULT_TIMEOUT, DEFAULT_SEGMENTS]).await;
     let baseline = Baseline::of(&cluster).await;
     let (urls, pids): (Vec<String>, Vec<u32>) = (0..3).map(|i| (cluster.url(i), cluster.pid(i))).unzip();
     let target = HttpTarget::new(&urls, Body::Json, None).expect("URLs");

@@ -226,6 +226,7 @@ async fn a_single_node_stops_and_names_the_file_and_the_way_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn without_a_sound_member_nothing_changes_until_one_returns() {
     let cluster = cluster_with_balance(3, &[]).await;
     for i in 0..3 {

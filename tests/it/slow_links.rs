@@ -45,6 +45,7 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a slow link: .ci/run slow"]
 async fn default_settings_work_at_300_ms_with_tls_and_the_secret() {
     tokio::join!(
         elects_and_fails_over("raft", 0),
@@ -65,6 +66,7 @@ async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
 
 /// The writes during the transfer would push the entries after the snapshot out of the log several times.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a slow link: .ci/run slow"]
 async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
     let env = [("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "10")];
     let net = ProxiedCluster::start(Cluster::new(3, &env), Route::default(), Some(3000)).await;

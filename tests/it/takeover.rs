@@ -118,6 +118,7 @@ fn set_port(page: &mut [u8], name: &[u8], port: u16) -> usize {
 
 /// Members 1 and 2 have all writes, and member 3 was down for the last ones.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a late member: .ci/run slow"]
 async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     let cluster = Cluster::new(3, &[]);
     unpack("three-members", &cluster);
@@ -179,11 +180,13 @@ async fn pasts_are_taken_over(version: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one cluster for each history: .ci/run slow"]
 async fn clusters_of_etcd_3_4_with_a_past_lose_no_write() {
     pasts_are_taken_over("3.4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one cluster for each history: .ci/run slow"]
 async fn clusters_of_etcd_3_5_with_a_past_lose_no_write() {
     pasts_are_taken_over("3.5").await;
 }
@@ -221,6 +224,7 @@ async fn matrix(version: &str, pairs: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "one start for each missing file: .ci/run slow"]
 async fn an_incomplete_directory_of_etcd_gives_all_data_or_is_refused() {
     for version in ["3.4", "3.5", "3.7"] {
         matrix(version, SOME_PAIRS / 4).await;

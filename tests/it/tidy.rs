@@ -142,8 +142,7 @@ fn all_stages_of_the_image_are_of_one_release() {
 /// The commands in the README must exist in the program.
 #[test]
 fn the_readme_names_real_commands() {
-    // Without a README, there is nothing to check.
-    let Ok(readme) = fs::read_to_string(root().join("README.md")) else { return };
+    let readme = read("README.md");
     let help = std::process::Command::new(env!("CARGO_BIN_EXE_bellwether")).arg("--help").output();
     let help = String::from_utf8(help.expect("the binary runs").stdout).expect("help is text");
     for line in readme.lines().map(|line| line.trim().trim_start_matches("$ ")) {
@@ -201,4 +200,9 @@ fn the_image_has_the_same_compiler() {
     let version = toolchain.lines().find_map(|line| line.strip_prefix("channel = ")).expect("a version");
     let image = format!("FROM rust:{}-", version.trim_matches('"'));
     assert!(read("Dockerfile").contains(&image), "the Dockerfile does not begin with {image}");
+
+    let container = format!("image: rust:{}-", version.trim_matches('"'));
+    for workflow in entries(".github/workflows") {
+        assert!(read(&workflow).contains(&container), "{} lacks {container}", workflow.display());
+    }
 }

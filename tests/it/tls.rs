@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Certs, Cluster, PATIENCE, PATIENT, Raw, Request, Session, alone, bellwether, eventually,
+    Certs, Cluster, PATIENCE, PATIENT, Raw, Request, Session, alone, bellwether, eventually, wait_count,
 };
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.
@@ -294,12 +294,13 @@ async fn certificates_are_renewed_under_load() {
         }
         cluster.certs().issue(&[]);
         wait_reloaded(&cluster, round + 1).await;
+        let goal = asked.load(Ordering::Relaxed) + 40;
+        wait_count(PATIENCE, goal, || asked.load(Ordering::Relaxed)).await;
     }
     done.store(true, Ordering::Relaxed);
     for client in clients {
         client.await.expect("no request failed");
     }
-    assert!(asked.load(Ordering::Relaxed) > 100);
 }
 
 /// Clients that write without a pause, each on its own connection, and through all nodes.

@@ -90,9 +90,9 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "tests/upgrade/run builds the version before"]
+#[ignore = "needs an earlier release: .ci/full upgrade"]
 async fn a_cluster_is_upgraded_and_taken_back_under_load() {
-    let before = std::env::var_os("BELLWETHER_BEFORE").expect("tests/upgrade/run sets it");
+    let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it");
     let before = PathBuf::from(before);
     // A release that has `doctor` also has the newest log format, so nothing sets it apart in a report.
     let help = std::process::Command::new(&before).args(["help", "doctor"]).output().expect("it runs");

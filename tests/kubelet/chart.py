@@ -14,9 +14,12 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
+
+import testkit
 
 CHART = "packaging/helm/bellwether"
 ALL_OPTIONS = "--values tests/kubelet/all-options.yaml"
@@ -27,6 +30,8 @@ PASSWORD = "root-password"
 PATIENCE_SECONDS = 180
 SCRATCH = Path.home()
 
+eventually = partial(testkit.eventually, seconds=PATIENCE_SECONDS, ignoring=(AssertionError, OSError), interval=0.5)
+
 
 def run(command: str) -> str:
     done = subprocess.run(command, check=False, shell=True, text=True, capture_output=True, timeout=PATIENCE_SECONDS)
@@ -36,19 +41,6 @@ def run(command: str) -> str:
 
 def refused(command: str, reason: str) -> None:
     assert reason in run(f"! ({command}) 2>&1"), command
-
-
-def eventually(check: Callable[[], object]) -> None:
-    """Repeats the check until it returns something true."""
-    end = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            assert check()
-            return
-        except (AssertionError, OSError):
-            if time.monotonic() > end:
-                raise
-            time.sleep(0.5)
 
 
 class Cluster:

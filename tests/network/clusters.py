@@ -7,19 +7,10 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 from hosts import Hosts
-
-
-def until(condition, seconds, what):
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{what}: not within {seconds} s")
-        time.sleep(0.05)
-    return result
+from testkit import eventually
 
 
 def encoded(data):
@@ -98,7 +89,7 @@ class Cluster:
             agreed = len(named) == 1 and named <= set(ids)
             return agreed and all(self.client(i, 3).put() for i in self.hosts.all) and [ids.index(*named)]
 
-        return until(leader, 90, f"{self.name} settles")[0]
+        return eventually(leader, 90, f"{self.name} settles")[0]
 
 
 class Bellwether(Cluster):

@@ -15,6 +15,8 @@ import struct
 import subprocess
 import time
 
+from testkit import eventually
+
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 MTU = 1500
 # For each version of IP, the place of the last byte of a packet's destination.
@@ -68,8 +70,7 @@ class Hosts:
 
     def connect(self, i):
         pid, name = self.holders[i].pid, f"h{self.number}n{i}"
-        while os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):
-            time.sleep(0.01)
+        eventually(lambda: os.readlink(f"/proc/{pid}/ns/net") != os.readlink("/proc/self/ns/net"), interval=0.01)
         device = os.open("/dev/net/tun", os.O_RDWR)
         fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH", f"{name}t".encode(), IFF_TUN | IFF_NO_PI))
         run("ip", "link", "set", f"{name}t", "netns", pid, "name", "wan", "txqueuelen", 5000)

@@ -9,10 +9,11 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from clusters import Bellwether, Etcd, until
+from clusters import Bellwether, Etcd
 from families import families
 from hosts import MTU
 from placement import jitter, placement
+from testkit import eventually
 
 CLIENTS = 16
 missed = []
@@ -114,7 +115,7 @@ def wipe(arguments, round_trip_ms):
         leader = cluster.settled_leader()
 
         def put(key, size):
-            until(lambda: cluster.client(leader).put(key.encode(), os.urandom(size)), 60, "a write")
+            eventually(lambda: cluster.client(leader).put(key.encode(), os.urandom(size)), 60, "a write")
 
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda i: put(f"large/{i}", 100_000), range(megabytes * 10)))
@@ -134,7 +135,9 @@ def wipe(arguments, round_trip_ms):
             for size, pause in [(256, 0.2)] * 4 + [(1_000_000, 10)]:
                 pool.submit(write, size, pause)
             try:
-                until(lambda: cluster.is_ready(wiped), 4 * megabytes * 1e6 / rate + 30, "the wiped member is ready")
+                eventually(
+                    lambda: cluster.is_ready(wiped), 4 * megabytes * 1e6 / rate + 30, "the wiped member is ready"
+                )
             finally:
                 took = time.monotonic() - began
                 done.set()

@@ -5,8 +5,9 @@ import statistics
 import threading
 import time
 
-from clusters import Bellwether, encoded, until
+from clusters import Bellwether, encoded
 from hosts import MTU
+from testkit import eventually
 
 REGIONS = ["far", "main", "main", "second", "second"]
 ROUND_TRIPS_MS = [[0.3 if a == b else 160 if "far" in (a, b) else 20 for b in REGIONS] for a in REGIONS]
@@ -51,7 +52,7 @@ def latency_ms(cluster, node):
     client, times = cluster.client(node), []
     for _ in range(40):
         began = time.monotonic()
-        until(client.put, 10, "a write")
+        eventually(client.put, 10, "a write")
         times.append((time.monotonic() - began) * 1000)
     return statistics.median(times)
 
@@ -93,7 +94,7 @@ def placement(report):
 
         # The best possible latency is that at a leader which an operator has put into the main region.
         leader = cluster.client(cluster.settled_leader())
-        until(lambda: leader.call(f"/v1/leader?to=node-{MAIN[0] + 1}", {}), 10, "the operator's move")
+        eventually(lambda: leader.call(f"/v1/leader?to=node-{MAIN[0] + 1}", {}), 10, "the operator's move")
         best = latency_ms(cluster, MAIN[0])
         for event, rounds in results.items():
             seconds, worst = map(max, zip(*rounds, strict=True))
@@ -107,7 +108,7 @@ def jitter(report, seconds):
     with Bellwether(ROUND_TRIPS_MS) as cluster:
         cluster.hosts.jitter.value = 0.2
         cluster.settled_leader()
-        until(lambda: leader_among(cluster, range(1, len(REGIONS))), WITHIN_SECONDS, "the far node hands over")
+        eventually(lambda: leader_among(cluster, range(1, len(REGIONS))), WITHIN_SECONDS, "the far node hands over")
         cluster.settled_leader()
         before, writer = cluster.terms(), Writer(cluster)
         time.sleep(seconds)

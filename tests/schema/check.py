@@ -6,15 +6,13 @@ that is only a string, so each parameter and body field also gets every value of
 
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from itertools import islice
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -23,6 +21,7 @@ import extremes
 import hypothesis
 import requests
 import schemathesis
+from testkit import eventually, free_ports
 
 SEED = int(os.environ.get("TEST_SEED", "1"))
 EXAMPLES = int(os.environ.get("EXAMPLES", "100"))
@@ -31,7 +30,6 @@ DEADLINE_SECONDS = 30
 WAIT_SECONDS = 0.3
 REQUEST_TIMEOUT_MS = 150
 WAITING = {"wait", "min_revision"}
-PORTS = range(21500, 22000)
 
 LEFT_OUT = {
     # The node would connect to the generated address.
@@ -77,13 +75,15 @@ class Cluster:
         self.call("POST", f"{self.url}/v1/elections/{extremes.NAME}", 1, lease=self.lease)
 
     def refill(self) -> None:
-        end = time.monotonic() + DEADLINE_SECONDS
-        while time.monotonic() < end:
+        def fills() -> bool:
             self.check_nodes()
-            with suppress(requests.RequestException, StopIteration):
-                return self.fill()
-            time.sleep(0.05)
-        raise Fault("the cluster takes no writes")
+            self.fill()
+            return True
+
+        try:
+            eventually(fills, DEADLINE_SECONDS, ignoring=(requests.RequestException, StopIteration))
+        except AssertionError as error:
+            raise Fault("the cluster takes no writes") from error
 
     def check_nodes(self) -> None:
         for node in self.nodes:
@@ -133,16 +133,9 @@ class Cluster:
             raise Fault(f"no response: {error!s:.300}") from None
 
 
-def free_ports() -> Iterator[int]:
-    for port in PORTS:
-        with suppress(OSError):
-            socket.create_server(("127.0.0.1", port)).close()
-            yield port
-
-
 @contextmanager
 def new_cluster() -> Iterator[Cluster]:
-    ports = list(islice(free_ports(), 3))
+    ports = free_ports(3)
     urls = [f"http://127.0.0.1:{port}" for port in ports]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))

@@ -6,22 +6,13 @@ import shutil
 import socket
 import subprocess
 import threading
-import time
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from testkit import eventually
 
 ROOT = Path(__file__).parents[3]
-PATIENCE = 60
-
-
-def eventually(check):
-    deadline = time.monotonic() + PATIENCE
-    while not (result := check()):
-        assert time.monotonic() < deadline, "the condition did not come true"
-        time.sleep(0.02)
-    return result
 
 
 def kill_leader(cluster, client):

@@ -9,7 +9,8 @@ from pathlib import Path
 from textwrap import indent
 
 import pytest
-from support import PATIENCE, ROOT, build_go, fetch
+from support import ROOT, build_go, fetch
+from testkit import DEADLINE_SECONDS
 
 BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```", (ROOT / "docs/guides/clients.md").read_text(), re.DOTALL | re.MULTILINE)
 
@@ -21,7 +22,7 @@ def code(language, cluster, is_wanted=lambda _: True):
 
 
 def run(*command, cwd=None):
-    subprocess.run(command, cwd=cwd, check=True, timeout=2 * PATIENCE)
+    subprocess.run(command, cwd=cwd, check=True, timeout=2 * DEADLINE_SECONDS)
 
 
 def test_each_language_has_a_test():

@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import bellwether
 import pytest
-from support import PATIENCE, LossyProxy, build_go, eventually, kill_leader
+from support import LossyProxy, build_go, kill_leader
+from testkit import DEADLINE_SECONDS, eventually
 
 WORKERS, ROUNDS = 20, 10
 
@@ -58,10 +59,10 @@ def test_twenty_processes_count_exactly(cluster, client, start):
     sleeper.send_signal(signal.SIGSTOP)
     await_progress()
     sleeper.send_signal(signal.SIGCONT)
-    assert sleeper.communicate("\n", PATIENCE)[0] == "refused\n"
+    assert sleeper.communicate("\n", DEADLINE_SECONDS)[0] == "refused\n"
 
     client.put("stop", True)
-    counts = [int(worker.communicate(timeout=PATIENCE)[0]) for worker in workers]
+    counts = [int(worker.communicate(timeout=DEADLINE_SECONDS)[0]) for worker in workers]
     assert client.get("count") == sum(counts) >= WORKERS * ROUNDS
 
 
@@ -73,7 +74,7 @@ def test_a_lock_outlives_its_ttl_and_warns_before_it_ends(cluster, client):
 
         for node in (1, 2, 3):
             cluster.cli("node", "pause", f"node-{node}")
-        assert lock.wait_lost(PATIENCE) and lock.time_left > 0
+        assert lock.wait_lost(DEADLINE_SECONDS) and lock.time_left > 0
 
 
 def test_a_holder_learns_that_its_lock_was_taken_away(client):
@@ -117,7 +118,7 @@ err = session.Close()
         [name] = announced()
         assert client.leader("boss").value in (name, name.encode())
         leader = candidates.pop(name)
-        leader.communicate(timeout=PATIENCE)
+        leader.communicate(timeout=DEADLINE_SECONDS)
         assert leader.returncode == 0
     assert client.leader("boss") is None
 

@@ -7,7 +7,8 @@ import bellwether
 import httpx
 import pytest
 from bellwether import Op
-from support import eventually, kill_leader
+from support import kill_leader
+from testkit import eventually
 
 
 def test_a_watch_and_a_view_go_on_through_failovers(cluster, client):

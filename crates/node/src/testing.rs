@@ -19,7 +19,9 @@ struct Cli {
 
 /// Starts a cluster of one node and waits until the node leads. Everything runs in the caller's runtime.
 pub async fn leading_node() -> Node {
-    let settings = Cli::parse_from(["x", "--listen", "127.0.0.1", "--port", "1", "--lab"]).settings;
+    // The disk is in memory, and the node preallocates a whole segment of its log there.
+    let flags = ["--listen=127.0.0.1", "--port=1", "--lab", "--log-segment-bytes=1MiB"];
+    let settings = Cli::parse_from(["x"].into_iter().chain(flags)).settings;
     let world = World {
         net: Arc::new(RealNet),
         disk: Arc::new(FakeDisk::new()),

@@ -8,10 +8,10 @@ use bellwether_testkit::Coordinators;
 use serde_json::json;
 
 use super::{CLIENTS, repeat};
-use crate::disk_faults::{self, SmallDisk};
+use crate::disk_faults;
 use crate::disk_rollback::{keep_copy, put_back};
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, Rng, Settings, Workload, cut, eventually, others, slow,
+    Cluster, Lab, Observer, PATIENCE, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
 };
 
 const ROUNDS_AN_EPISODE: usize = 4;

@@ -28,9 +28,7 @@ const ATTEMPTS: u32 = 10;
 
 async fn completes(shell: &str, flags: &str, load: &str) {
     let user = User::new().await;
-    if user.run(&format!("command -v {shell}")).await.code != Some(0) {
-        return println!("completion: skipped, {shell} is not installed");
-    }
+    user.done(&format!("command -v {shell}")).await;
     for (number, (key, _)) in KEYS.iter().enumerate() {
         user.put(key, &format!("\"value {number}\"")).await;
     }
@@ -66,12 +64,14 @@ async fn in_bash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs zsh: .ci/full clients"]
 async fn in_zsh() {
     completes("zsh", "-f -i", "autoload compinit; compinit -u -D; source <(bellwether completions zsh)")
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs fish: .ci/full clients"]
 async fn in_fish() {
     completes("fish", "--no-config -i", "bellwether completions fish | source").await;
 }

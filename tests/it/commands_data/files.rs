@@ -2,6 +2,7 @@
 
 use crate::command_line::user::User;
 use crate::support::Etcd;
+use crate::support::skip;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_file_is_refused_with_its_line_and_changes_nothing() {
@@ -77,7 +78,7 @@ const WRITERS: [(&str, &str); 4] = [
 async fn each_writer_writes(around: &str, prepare: &str) {
     let user = User::new().await;
     if user.run(&format!("{around} true")).await.code != Some(0) {
-        return println!("files: skipped, `{around}` does not work here");
+        return skip(&format!("`{around}` does not work here"));
     }
     user.put("key", "1").await;
     user.write("a.tmpl", "is {{ get('key') }}");

@@ -298,6 +298,7 @@ async fn a_stranger_s_huge_message_is_refused_in_bounded_memory() {
 
 /// A stream without any message is ended, like a silent client.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for timeouts: .ci/run slow"]
 async fn a_stranger_s_stream_without_a_message_is_ended() {
     let cluster = Cluster::started(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Baseline, Cluster, PATIENCE, PATIENT, Peak, Raw, Request, Settings, Workload, alone, eventually,
-    may_open, open_files,
+    may_open, open_files, skip,
 };
 
 /// The number of slow clients of each kind, at the leader.
@@ -275,8 +275,7 @@ async fn a_node_comes_back_through_a_crowd_of_silent_strangers() {
 async fn connections_leave_the_log_the_files_it_needs() {
     let _alone = alone().await;
     if may_open() < 4 * MANY_CONNECTIONS as u64 {
-        println!("skipped: this process may open {} files only", may_open());
-        return;
+        return skip(&format!("this process may open only {} files", may_open()));
     }
     let cluster = Cluster::new(1, &[("LOG_SEGMENT_BYTES", "65536")]).with_max_files(FEW_FILES);
     cluster.start_all().await;

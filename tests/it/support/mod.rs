@@ -12,6 +12,7 @@ mod program;
 mod proxy;
 mod raw;
 pub mod repository;
+mod small_disk;
 mod up;
 mod watch;
 
@@ -23,7 +24,7 @@ use serde_json::Value;
 pub use baseline::Baseline;
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
-    eventually, free_ports, wait_count,
+    eventually, free_ports, skip, wait_count,
 };
 pub use etcd::Etcd;
 pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
@@ -33,6 +34,7 @@ pub use observer::{Observer, expect_one_logged_leader_a_term};
 pub use program::{bellwether, client, done, search_path, told};
 pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
+pub use small_disk::SmallDisk;
 pub use up::Up;
 pub use watch::Watch;
 

@@ -15,6 +15,8 @@ const NODES: u16 = 3;
 const PORTS: u16 = NODES + 1;
 /// Long timeouts, so that the leader changes only when a test kills it, and not because the machine is busy.
 const PATIENT_NODES: [&str; 3] = ["--", "--heartbeat-ms=100", "--election-timeout-ms=1000"];
+/// At the default size, each cluster would preallocate 200 MB.
+const SMALL_SEGMENTS: &str = "--log-segment-bytes=2MiB";
 
 /// A `bellwether up` in its own directory, which stops when it is dropped.
 pub struct Up {
@@ -43,6 +45,7 @@ impl Up {
             .args(["up", "--port", &first_port.to_string()])
             .args(own_flags)
             .args(PATIENT_NODES)
+            .arg(SMALL_SEGMENTS)
             .args(flags)
             .current_dir(dir.path())
             .stdin(Stdio::null())

@@ -47,7 +47,10 @@ fn far_outage() -> Plan {
 fn some_histories_pass() {
     let campaigns = (1..=2).map(|seed| plan::campaign(seed, CAMPAIGN));
     let plans = campaigns.chain([plan::founding(1, Founding::Kill), far_outage()]);
-    check_page(&plans.flat_map(|plan| pass(plan).files).collect());
+
+    // A history runs on one thread.
+    let threads: Vec<_> = plans.map(|plan| std::thread::spawn(|| pass(plan).files)).collect();
+    check_page(&threads.into_iter().flat_map(|thread| thread.join().expect("it passes")).collect());
 }
 
 /// The table in `docs/internals/format.md` has every file that nodes make. There, `*` stands for any text.
@@ -70,7 +73,7 @@ fn check_page(files: &BTreeSet<String>) {
 /// A seed gives the same history even on a machine that is several times slower, because nothing may depend on
 /// real time.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn one_seed_is_one_history() {
     for seed in [1, 11] {
         let once = pass(plan::campaign(seed, CAMPAIGN));
@@ -82,7 +85,7 @@ fn one_seed_is_one_history() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
     let reports: Vec<Report> = SEEDS.map(|seed| pass(plan::campaign(seed, CAMPAIGN))).collect();
     let fired = fired(&reports);
@@ -135,7 +138,7 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn the_first_rank_leads_and_is_replaced_in_time_on_any_network() {
     let round_trips: Vec<Duration> =
         (1..=60).map(|seed| pass(plan::outage(seed)).environment.round_trip()).collect();
@@ -145,7 +148,7 @@ fn the_first_rank_leads_and_is_replaced_in_time_on_any_network() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn the_leadership_settles_where_it_serves_best() {
     let plans = || (1..).map(placement::plan);
     let must_move_by_distance = |plan: &Plan| {
@@ -163,7 +166,7 @@ fn the_leadership_settles_where_it_serves_best() {
 
 /// The counter-test: without durable syncs, the same histories must not pass.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn disks_that_lie_are_noticed() {
     let noticed = (1..=10).any(|seed| {
         let report = history::run(plan::lying_campaign(seed, CAMPAIGN), None);
@@ -173,7 +176,7 @@ fn disks_that_lie_are_noticed() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn a_disturbed_first_start_ends_in_one_cluster() {
     for &kind in Founding::value_variants() {
         let reports: Vec<Report> = (1..=6).map(|seed| pass(plan::founding(seed, kind))).collect();
@@ -189,7 +192,7 @@ fn a_disturbed_first_start_ends_in_one_cluster() {
 
 /// Testing every step of the disk would take minutes, which the command line can do.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn the_power_may_go_at_any_step_of_the_founding() {
     for (seed, after) in (0..40).step_by(4).enumerate() {
         let wipe = seed % 2 == 1;
@@ -200,7 +203,7 @@ fn the_power_may_go_at_any_step_of_the_founding() {
 
 /// Tests the checks themselves: every planted bug fails with some seed, and that seed passes without the bug.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes; run `just sim-test`")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn every_planted_bug_is_noticed() {
     let missed: Vec<String> = Bug::value_variants()
         .iter()

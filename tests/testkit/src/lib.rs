@@ -33,6 +33,7 @@ mod http;
 mod ports;
 mod process;
 mod rng;
+mod skip;
 mod sse;
 pub mod workload;
 
@@ -49,6 +50,7 @@ pub use coordinators::Coordinators;
 pub use ports::free_ports;
 pub use process::Process;
 pub use rng::Rng;
+pub use skip::skip;
 pub use sse::Events;
 pub use workload::{Settings, Workload};
 

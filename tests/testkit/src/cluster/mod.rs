@@ -28,6 +28,8 @@ pub const NODES: usize = 3;
 /// The setting of tests. Other tests and a compiler may run on the same machine, and a stall must not look
 /// like a lost leader. Tests of failover do not measure time.
 const LONG_ELECTION_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "1000");
+/// Each new node preallocates a segment of its log. At the default size, one run of the tests would write 80 GB.
+const SMALL_SEGMENTS: (&str, &str) = ("LOG_SEGMENT_BYTES", "2097152");
 
 /// Gives the command line of one node of another program.
 type CommandOf = dyn Fn(&Cluster, usize) -> Result<Command> + Send + Sync;
@@ -57,7 +59,7 @@ pub struct Cluster {
 impl Cluster {
     /// Prepares a test's cluster of the program under test, without starting a node.
     pub fn new(size: usize, env: &[(&str, &str)]) -> Self {
-        let env = [&[LONG_ELECTION_TIMEOUT], env].concat();
+        let env = [&[LONG_ELECTION_TIMEOUT, SMALL_SEGMENTS], env].concat();
         Self::prepare(program(), temporary_dir(), (0..size).map(node_name).collect(), &env)
     }
 

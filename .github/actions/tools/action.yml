@@ -1,0 +1,17 @@
+name: tools
+description: Adds the other languages' toolchains to a container of Debian 12 with Rust.
+runs:
+  using: composite
+  steps:
+    - run: .ci/prepare-container
+      shell: bash
+    - uses: actions/setup-go@v6
+      with:
+        go-version-file: tests/etcd/programs/go.mod
+        cache: false
+    - uses: actions/setup-node@v5
+      with:
+        node-version: 20
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none

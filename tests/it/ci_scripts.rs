@@ -1,0 +1,234 @@
+//! The scripts that run the tests: no check may pass without running, and no test may see the caller's settings or
+//! leave something behind.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use bellwether_base::env::platform;
+use tempfile::TempDir;
+
+use crate::docs::sources;
+use crate::support::repository::{entries, read, root};
+use crate::support::{PATIENCE, eventually, told};
+
+/// A shell script in the place of a test binary.
+struct Script {
+    dir: TempDir,
+    path: PathBuf,
+}
+
+impl Script {
+    /// Cargo's runner knows a test binary by a path like this one.
+    fn as_test(text: &str) -> Self {
+        Self::at("deps/it-0123456789abcdef", text)
+    }
+
+    fn at(path: &str, text: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join(path);
+        fs::create_dir_all(path.parent().expect("a directory")).expect("created");
+        // A file that this process has written may still be open in another test's fork, and then cannot be run.
+        let written = Command::new("sh")
+            .args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" >"$0""#])
+            .arg(&path)
+            .arg(text)
+            .status();
+        assert!(written.expect("a shell").success());
+        fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("changed");
+        Self { dir, path }
+    }
+
+    /// Runs it as cargo would.
+    fn run(&self, env: &[(&str, &str)]) -> Output {
+        let mut runner = Command::new(root().join("tests/testkit/bin/cargo-runner"));
+        runner.arg(&self.path).current_dir(self.dir.path());
+        runner.env_remove("CI").env_remove("TEST_ALLOWED_SKIPS").envs(env.iter().copied());
+        runner.output().expect("the runner starts")
+    }
+
+    fn read(&self, file: &str) -> String {
+        read(self.dir.path().join(file)).trim().to_owned()
+    }
+
+    async fn wait_gone(&self, pid_file: &str) {
+        let pid = self.read(pid_file).parse().expect("a process id");
+        eventually(PATIENCE, || async {
+            // A zombie has no command line.
+            let is_zombie = fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.is_empty());
+            if platform::usage(pid).is_none() || is_zombie {
+                Ok(())
+            } else {
+                Err(format!("{pid} still runs"))
+            }
+        })
+        .await;
+    }
+}
+
+const SETTINGS: [(&str, &str); 5] = [
+    ("BELLWETHER_UNRELATED", "1"),
+    ("PORT", "1"),
+    ("ETCD_NAME", "a"),
+    ("http_proxy", "http://127.0.0.1:1"),
+    ("XDG_CONFIG_HOME", "/a"),
+];
+
+#[test]
+fn a_test_sees_none_of_the_caller_s_settings() {
+    let script = Script::as_test("env; ls -A \"$HOME\" >home");
+    let env = told(&script.run(&[&SETTINGS[..], &[("TEST_SEED", "7 8")]].concat()));
+
+    for (name, _) in SETTINGS {
+        assert!(!env.lines().any(|line| line.starts_with(&format!("{name}="))), "{env}");
+    }
+    assert!(env.contains("TEST_SEED=7 8\n"), "{env}");
+    assert_eq!(script.read("home"), "");
+}
+
+#[test]
+fn the_program_of_cargo_run_sees_all_of_them() {
+    let output = Script::at("debug/bellwether", "env; echo arguments: $#; exit 3").run(&SETTINGS);
+
+    let env = told(&output);
+    assert!(SETTINGS.iter().all(|(name, value)| env.contains(&format!("{name}={value}\n"))), "{env}");
+    assert!(env.contains("arguments: 0\n"), "{env}");
+    assert_eq!(output.status.code(), Some(3));
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_process_that_is_left_behind_is_killed_and_fails_the_run() {
+    // Each has lost one of the two marks by which it can be found.
+    let script = Script::as_test(
+        "env -i setsid sleep 601 >/dev/null 2>&1 & echo $! >first; sleep 602 9<&- >/dev/null 2>&1 & echo $! >second",
+    );
+    let output = script.run(&[]);
+
+    let text = told(&output);
+    assert!(!output.status.success() && text.contains("sleep 601") && text.contains("sleep 602"), "{text}");
+    script.wait_gone("first").await;
+    script.wait_gone("second").await;
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_killed_test_leaves_neither_processes_nor_files() {
+    let script = Script::as_test(
+        "mktemp -d >dir; sleep 600 >/dev/null 2>&1 & echo $! >pid; kill -STOP $!; kill -KILL $$",
+    );
+    assert_eq!(script.run(&[]).status.code(), Some(128 + 9));
+
+    script.wait_gone("pid").await;
+    assert!(!Path::new(&script.read("dir")).exists());
+}
+
+#[test]
+fn a_skip_is_listed_last_and_fails_in_ci_unless_it_is_allowed() {
+    let skip = root().join("tests/testkit/bin/skip");
+    let script =
+        Script::as_test(&format!("'{}' disks::full 'no root' || exit; echo results >&2", skip.display()));
+
+    for env in [&[][..], &[("CI", "false")], &[("CI", "true"), ("TEST_ALLOWED_SKIPS", "other, disks::*")]] {
+        let output = script.run(env);
+        assert!(output.status.success(), "{env:?}");
+        assert_eq!(told(&output), "results\nSKIPPED disks::full: no root\n", "{env:?}");
+    }
+    for env in [&[("CI", "true")][..], &[("CI", "1")], &[("CI", "true"), ("TEST_ALLOWED_SKIPS", "disks")]] {
+        let output = script.run(env);
+        assert!(!output.status.success() && told(&output).contains("no root"), "{env:?}: {output:?}");
+    }
+}
+
+/// The shell scripts below a directory: the files that begin with `#!` and are no Python.
+fn scripts(dir: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in entries(dir) {
+        if path.is_dir() && !path.ends_with("target") {
+            found.extend(scripts(&path));
+        } else if fs::read(&path).is_ok_and(|bytes| bytes.starts_with(b"#!/usr/bin/env bash")) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// The lines of a script that are no comments.
+fn code_of(script: &Path) -> String {
+    let text = read(script);
+    text.lines().filter(|line| !line.trim_start().starts_with('#')).collect::<Vec<_>>().join("\n")
+}
+
+/// The code of `.ci/run` and `.ci/full`, and of all test scripts that they call, directly or not.
+/// Also returns the test scripts that nothing calls.
+fn reachable_code() -> (String, Vec<PathBuf>) {
+    let mut code = code_of(Path::new(".ci/run")) + &code_of(Path::new(".ci/full"));
+    let mut uncalled = [scripts(Path::new("tests")), scripts(Path::new("clients"))].concat();
+    uncalled.retain(|script| !script.starts_with(root().join("tests/testkit")));
+    assert!(uncalled.len() > 15, "only {uncalled:?} were found");
+
+    while let Some(at) = uncalled.iter().position(|script| code.contains(&relative(script))) {
+        code += &code_of(&uncalled.remove(at));
+    }
+    (code, uncalled)
+}
+
+fn relative(path: &Path) -> String {
+    path.strip_prefix(root()).expect("in the repository").display().to_string()
+}
+
+#[test]
+fn every_test_script_has_a_step() {
+    let (_, uncalled) = reachable_code();
+    assert!(uncalled.is_empty(), "no step of .ci/run or .ci/full calls {uncalled:?}");
+}
+
+#[test]
+fn every_step_is_in_its_list() {
+    for script in [".ci/run", ".ci/full"] {
+        let text = read(script);
+        let (_, list) = text.split_once("STEPS=(").expect("a list of steps");
+        let listed: Vec<&str> = list.split(')').next().expect("its end").split_whitespace().collect();
+
+        for function in text.lines().filter_map(|line| line.strip_suffix("() {")) {
+            let is_called = text.lines().any(|line| line.starts_with(&format!("    {function} ")));
+            assert!(listed.contains(&function) || is_called, "{script} never runs {function}");
+        }
+    }
+}
+
+#[test]
+fn every_ignored_test_names_the_step_that_runs_it() {
+    let (code, _) = reachable_code();
+    let mut ignored = 0;
+    for file in sources() {
+        for line in read(&file)
+            .lines()
+            .map(str::trim)
+            .filter(|line| line.starts_with("#[") && line.contains("ignore"))
+        {
+            let step = line.rsplit_once(": ").and_then(|(_, end)| end.split('"').next());
+            // The simulation's step runs its whole package with optimisation, and CI runs on Linux.
+            let is_simulation = line.contains("debug_assertions") && step == Some(".ci/full simulation");
+            if is_simulation || line.contains(r#"not(target_os = "linux")"#) {
+                continue;
+            }
+            let is_run =
+                step.is_some_and(|step| step.starts_with(".ci/") && code.contains(&format!(" \"{step}\"")));
+            assert!(is_run, "{}: no script calls run_ignored for {line}", file.display());
+            ignored += 1;
+        }
+    }
+    assert!(ignored > 30, "only {ignored} ignored tests were found");
+}
+
+#[test]
+fn a_tag_must_be_the_version_of_everything() {
+    let check = root().join("packaging/check-version");
+    let own = Command::new(&check).arg(concat!("v", env!("CARGO_PKG_VERSION"))).output().expect("it runs");
+    assert!(own.status.success(), "{}", told(&own));
+
+    let other = Command::new(&check).arg("v0.3.0").output().expect("it runs");
+    assert!(!other.status.success() && told(&other).contains("pyproject.toml"), "{}", told(&other));
+}

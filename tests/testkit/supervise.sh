@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# Runs a command so that nothing outlives it. Cargo's runner uses this for each test binary, and .ci/steps for each step.
+
+# The time for processes that are already ending. The guard of `bellwether lock` lives for up to ten seconds.
+readonly EXIT_GRACE_SECONDS=12
+
+# descendants DIRECTORY: prints the ids of the processes that were started under `supervised`. Needs /proc.
+#
+# An orphan has no link to its ancestors, so it is recognised by what it has inherited. There are two marks, because
+# Rust tests clear the environment of their children, and Python closes the files of its own.
+descendants() {
+    local file
+    {
+        for file in /proc/[0-9]*/fd/9; do
+            [ ! "$file" -ef "$1/mark" ] || echo "$file"
+        done
+        grep --files-with-matches --fixed-strings "TMPDIR=$1/tmp" /proc/[0-9]*/environ || true
+    } 2>/dev/null | cut -d / -f 3 | sort -u
+}
+
+# kill_descendants DIRECTORY: repeats, because a supervisor may start a process just before it is killed.
+kill_descendants() {
+    local pids _
+    for _ in 1 2 3 4 5; do
+        pids=$(descendants "$1")
+        [ -n "$pids" ] || return 0
+        # shellcheck disable=SC2086  # One argument for each id.
+        kill -KILL $pids 2>/dev/null || true
+        sleep 0.1
+    done
+}
+
+# expect_no_descendants DIRECTORY
+expect_no_descendants() {
+    local pid pids deadline=$((SECONDS + EXIT_GRACE_SECONDS))
+    while pids=$(descendants "$1") && [ -n "$pids" ] && [ "$SECONDS" -lt "$deadline" ]; do
+        sleep 0.1
+    done
+    for pid in $pids; do
+        echo "error: a process was left behind: $pid $(tr '\0' ' ' <"/proc/$pid/cmdline")" >&2
+    done
+    [ -z "$pids" ]
+}
+
+clean_up() {
+    kill_descendants "$1"
+    # Tests make directories read-only.
+    chmod -R u+rwX "$1" 2>/dev/null || true
+    rm -rf "$1"
+}
+
+# supervised COMMAND...: runs it with its own TMPDIR, and lists its skips at the end. Fails if the command fails or
+# leaves a process behind. However it ends, its processes are killed and its temporary files are deleted.
+supervised() (
+    # A short name, because the path of a Unix socket may have only about 100 bytes.
+    scratch=$(mktemp -d "${TMPDIR:-/tmp}/bw.XXXX") || exit
+    scratch=$(cd "$scratch" && pwd -P)
+    trap 'clean_up "$scratch"' EXIT
+    trap 'exit 129' HUP
+    trap 'exit 130' INT
+    trap 'exit 141' PIPE
+    trap 'exit 143' TERM
+    # Some tests run a program as another user.
+    chmod 755 "$scratch"
+    mkdir -m 1777 "$scratch/tmp"
+    touch "$scratch/mark" "$scratch/skips"
+
+    # Not in a condition, in which a shell function would go on after a command that failed.
+    set +e
+    (
+        set -e
+        # shellcheck disable=SC2030  # Only the command is meant to see them.
+        export TMPDIR=$scratch/tmp TEST_SKIP_LOG=$scratch/skips
+        "$@"
+    ) 9<"$scratch/mark"
+    code=$?
+
+    cat "$scratch/skips" >&2
+    [ "$code" != 0 ] || expect_no_descendants "$scratch" || code=1
+    exit "$code"
+)
