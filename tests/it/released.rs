@@ -8,6 +8,8 @@
 //!   cluster to questions about its data ([`data`]). `released/make` creates both with the program of that
 //!   version.
 //!
+//! `bf4510d7.refused-copy.tar.gz` has a directory that its cluster has refused as an older copy.
+//!
 //! A later version never changes these files. For a new release, add its commit to [`COMMITS`], and its files.
 
 pub mod data;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{COMMITS, path, read};
-use crate::support::{Cluster, Request, as_user, unpack};
+use crate::support::{Cluster, Files, Request, as_user, unpack};
 
 /// A question about the data, and the reply of the version that wrote the data.
 #[derive(Deserialize)]
@@ -96,4 +96,23 @@ async fn data_of_released_versions_opens_whole() {
     for commit in COMMITS {
         opens_whole(commit).await;
     }
+}
+
+/// A refusal is stored in format 2 of `identity`. If it were lost, the copy would vote with a log that lacks
+/// acknowledged writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_a_released_version_refused_stays_refused() {
+    let cluster = Cluster::new(3, &[]);
+    unpack(&path("bf4510d7.refused-copy.tar.gz"), &cluster);
+
+    let before = Files::read(&cluster.data_dir(2));
+    assert_eq!(cluster.try_start(2).await, Err(Some(1)));
+    assert!(cluster.told(2, "was refused at an earlier start, and stays refused"));
+    assert_eq!(Files::read(&cluster.data_dir(2)).changes(&before), Vec::<&String>::new());
+
+    cluster.wipe(2);
+    cluster.start_all().await;
+    cluster.wait_leader().await;
+    cluster.wait_equal_hashes().await;
+    cluster.get(2, "/key/city").await.expect_json(200, json!({"value": "NYC"}));
 }
