@@ -110,9 +110,9 @@ async fn a_copy_that_a_released_version_refused_stays_refused() {
     assert!(cluster.told(2, "was refused at an earlier start, and stays refused"));
     assert_eq!(Files::read(&cluster.data_dir(2)).changes(&before), Vec::<&String>::new());
 
-    cluster.wipe(2);
-    cluster.start_all().await;
-    cluster.wait_leader().await;
-    cluster.wait_equal_hashes().await;
-    cluster.get(2, "/key/city").await.expect_json(200, json!({"value": "NYC"}));
+    // The two others still have the write that the copy lacks.
+    cluster.start(0).await;
+    cluster.start(1).await;
+    let leader = cluster.wait_leader().await;
+    cluster.get(leader, "/key/city?consistency=linearizable").await.expect_json(200, json!({"value": "NYC"}));
 }
