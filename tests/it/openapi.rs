@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::support::{Cluster, Request, env_number};
+use crate::support::{Cluster, Request, env_number, seed};
 
 /// Enough requests for each operation to find a wrong type. `TEST_EXAMPLES=500` searches longer.
 const DEFAULT_EXAMPLES: u64 = 20;
@@ -48,10 +48,13 @@ async fn schemathesis_finds_no_disagreement() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(dir.path().join("schemathesis.toml"), SETTINGS).expect("written");
     let examples = env_number("TEST_EXAMPLES", DEFAULT_EXAMPLES).to_string();
+    let seed = seed().to_string();
+    println!("reproduce: TEST_SEED={seed} tests/schema/conformance");
+
     let mut command = Command::new(program);
     command.current_dir(dir.path()).args(["run", &format!("{}/openapi.json", node.url(0))]);
     command.args(["--max-examples", &examples, "--exclude-checks", CHECKS_LEFT_OUT, "--warnings", "off"]);
-    command.args(["--phases", "examples,coverage,fuzzing", "--continue-on-failure"]);
+    command.args(["--phases", "examples,coverage,fuzzing", "--continue-on-failure", "--seed", &seed]);
     command.args(LEFT_OUT.iter().flat_map(|operation| ["--exclude-operation-id", operation]));
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic");
     let output = output.expect("it starts");

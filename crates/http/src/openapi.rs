@@ -82,7 +82,13 @@ fn parameters(surface: &HttpSurface, schema: &Schema) -> Vec<Value> {
     let in_query = surface.query.iter().map(|Param { name, takes, about }| {
         let is_time = matches!(takes, Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep);
         let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
-        json!({"name": name, "in": "query", "description": about, "schema": values(*takes)})
+        let mut parameter =
+            json!({"name": name, "in": "query", "description": about, "schema": values(*takes)});
+        if *takes == Takes::Flag {
+            // The name alone means `true`.
+            parameter["allowEmptyValue"] = json!(true);
+        }
+        parameter
     });
     let in_head = headers(surface, schema).into_iter().map(|(name, about)| {
         json!({"name": name, "in": "header", "description": about, "schema": {"type": "string"}})
@@ -265,6 +271,19 @@ mod tests {
         assert_eq!(operations.len(), HTTP.len(), "an id is there twice");
         let plain = super::document(false);
         assert!(plain["paths"].as_object().expect("paths").keys().all(|path| !path.starts_with(LAB_PREFIX)));
+    }
+
+    /// A gateway that validates requests by the description must let `?forward` pass, as the server does.
+    #[test]
+    fn a_flag_may_be_empty_and_a_number_may_not() {
+        let document = document(false);
+        let parameters = document["paths"]["/key/{key}"]["put"]["parameters"].as_array().expect("a list");
+        let may_be_empty = |name: &str| {
+            let parameter = parameters.iter().find(|parameter| parameter["name"] == name).expect("described");
+            parameter["allowEmptyValue"] == true
+        };
+        assert!(may_be_empty("forward"));
+        assert!(!may_be_empty("timeout"));
     }
 
     /// Generators of clients fail at the schema `true`, and read `{}`.
