@@ -300,7 +300,8 @@ async fn the_variables_of_bitnami_s_chart_start_a_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_yaml_file_starts_a_node_with_a_socket() {
     let mut members = Members::new(["alone", "", ""], None);
-    let socket = members.dir.path().join("etcd.sock");
+    let socket_dir = crate::support::socket_dir();
+    let socket = socket_dir.path().join("etcd.sock");
     let file = members.dir.path().join("etcd.conf.yml");
     let lines = [
         "\u{feff}# This is the configuration file for the etcd server.".to_owned(),

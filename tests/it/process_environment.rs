@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, told};
+use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, socket_dir, told};
 
 /// Ends the process also if its test fails.
 struct Node(Child);
@@ -54,7 +54,7 @@ async fn a_node_serves_and_stops_although_nobody_reads_its_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = socket_dir();
     let path = dir.path().join("notify");
     let (supervisor, (journal, stdout)) =
         (UnixDatagram::bind(&path).expect("bound"), UnixStream::pair().expect("sockets"));
@@ -82,7 +82,7 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
 
 #[test]
 fn a_check_fails_where_the_start_would() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = socket_dir();
     let [data, audit, file, link, socket] = ["data", "missing/audit.log", "file", "link", "socket"]
         .map(|name| dir.path().join(name).display().to_string());
     std::fs::write(&file, "").expect("written");

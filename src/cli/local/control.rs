@@ -32,13 +32,12 @@ pub fn open(dir: &Path) -> Result<UnixListener, Failure> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(no_socket(&path, &error)),
         _ => {}
     }
-    UnixListener::bind(&path).map_err(|error| no_socket(&path, &error))
+    supervisor::listen(&path).map_err(|error| no_socket(&path, &error))
 }
 
 fn no_socket(path: &Path, error: &std::io::Error) -> Failure {
-    // The kernel limits the path to 108 bytes, which a deep directory exceeds.
     Failure::error(format!("cannot create the control socket {}: {error}", path.display()))
-        .hint("choose another --data-dir, with a short path, on a local disk")
+        .hint("choose another --data-dir, on a local disk")
 }
 
 /// Accepts requests until the supervisor is gone.
@@ -88,8 +87,7 @@ pub fn ask(dir: &Path, request: &Request) -> Result<Done, Failure> {
         }
         _ => Failure::error(format!("the `bellwether up` in {} does not answer: {error}", dir.display())),
     };
-    // `up` binds the absolute path, so a relative path becomes absolute here.
-    let socket = dir.canonicalize().unwrap_or_else(|_| dir.to_owned()).join(SOCKET);
+    let socket = dir.join(SOCKET);
     let asking = async { supervisor::ask(&socket, request).await.map_err(failed)?.map_err(Failure::error) };
     endpoints::run(Call::Write, asking)
 }

@@ -11,10 +11,15 @@ use tokio::process::{Child, Command};
 
 use crate::support::{PATIENCE, child, eventually, search_path, told};
 
-fn up(flags: &[&str]) -> Child {
+fn command(flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
     command.args(["up", "--temporary"]).args(flags).env("PATH", search_path()).kill_on_drop(true);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+fn up(flags: &[&str]) -> Child {
+    command(flags).spawn().expect("it starts")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,6 +29,23 @@ async fn clusters_run_side_by_side_and_return_the_code_of_their_command() {
     for output in outputs {
         assert_eq!((output.status.code(), &output.stdout[..]), (Some(7), &b"1\n"[..]), "{}", told(&output));
     }
+}
+
+/// The address of a Unix socket has room for only about 100 bytes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_controlled_in_a_directory_of_any_depth() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let deep = dir.path().join("Distributed Systems/".repeat(8));
+    std::fs::create_dir_all(&deep).expect("created");
+
+    let script = r#"bellwether node kill node-2 && ls "$BELLWETHER_UP_DIR"/*.sock"#;
+    let output =
+        child::finish(command(&["--run", script]).env("TMPDIR", &deep).spawn().expect("it starts")).await;
+
+    let text = told(&output);
+    assert!(output.status.success() && text.contains("node-2 was killed"), "{text}");
+    assert!(text.contains(&"Distributed Systems/".repeat(8)), "{text}");
+    assert_eq!(std::fs::read_dir(&deep).expect("it is still there").count(), 0);
 }
 
 /// The founders race, so only some of these clusters have one that refuses its first ping.

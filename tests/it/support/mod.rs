@@ -49,6 +49,11 @@ pub async fn alone() -> tokio::sync::MutexGuard<'static, ()> {
 /// second is not a lost leader.
 pub const PATIENT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "3000");
 
+/// A temporary directory for a Unix socket, whose path may have only about 100 bytes. `TMPDIR` can be longer.
+pub fn socket_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/tmp").expect("a temporary directory")
+}
+
 /// A number from the environment, for tests whose length the caller chooses.
 pub fn env_number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {

@@ -277,7 +277,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_abandoned_socket_is_replaced() {
-        let dir = tempfile::tempdir().expect("a directory");
+        // TMPDIR may be too long for the address of a socket.
+        let dir = tempfile::tempdir_in("/tmp").expect("a directory");
         let path = dir.path().join("node.sock");
         drop(bind_file(&path).await.expect("a new file"));
         let mut listener = bind_file(&path).await.expect("nobody listens there");

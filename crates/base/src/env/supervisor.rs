@@ -3,13 +3,16 @@
 //! directory may control the cluster.
 
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
+use tokio::net::{UnixListener, UnixStream};
 
 /// Longer than a node may drain before it is killed, and longer than a lesson waits.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(45);
@@ -115,10 +118,45 @@ impl From<String> for Done {
 /// The result, or the reason for a failure and how to fix it.
 pub type Reply = Result<Done, String>;
 
+/// A path that fits into the address of a socket, which has room for about 100 bytes. A longer path is reached
+/// through a symbolic link to its directory. The link exists as long as this value.
+struct ShortPath {
+    path: PathBuf,
+    _link_dir: Option<TempDir>,
+}
+
+impl ShortPath {
+    fn to(socket: &Path) -> io::Result<Self> {
+        if SocketAddr::from_pathname(socket).is_ok() {
+            return Ok(Self { path: socket.to_owned(), _link_dir: None });
+        }
+        let socket = std::path::absolute(socket)?;
+        let (dir, name) = socket.parent().zip(socket.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+
+        // Not in TMPDIR, which may be long itself. Nobody else may replace the link.
+        let private = std::fs::Permissions::from_mode(0o700);
+        let link_dir =
+            tempfile::Builder::new().prefix("bellwether-").permissions(private).tempdir_in("/tmp")?;
+        let link = link_dir.path().join("dir");
+        symlink(dir, &link)?;
+        Ok(Self { path: link.join(name), _link_dir: Some(link_dir) })
+    }
+}
+
+/// Creates the socket of an `up`, however long its path is.
+pub fn listen(socket: &Path) -> io::Result<UnixListener> {
+    UnixListener::bind(&ShortPath::to(socket)?.path)
+}
+
+async fn connect(socket: &Path) -> io::Result<UnixStream> {
+    let short = ShortPath::to(socket)?;
+    UnixStream::connect(&short.path).await
+}
+
 /// Sends a request to the `up` that listens at `socket`.
 pub async fn ask(socket: &Path, request: &Request) -> io::Result<Reply> {
     let asking = async {
-        let mut stream = BufReader::new(UnixStream::connect(socket).await?);
+        let mut stream = BufReader::new(connect(socket).await?);
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         stream.write_all(&line).await?;

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -11,8 +11,6 @@ use crate::cli::{Failure, cannot};
 use bellwether_base::env::guard::Guard;
 use bellwether_lab::cluster::{BLOCK, reserve_block};
 
-/// The path of the control socket is limited to about a hundred bytes, and begins with this directory.
-const MAX_PARENT_BYTES: usize = 60;
 /// The time that nodes get to stop. It is short because their data is deleted anyway.
 const GRACE: Duration = Duration::from_millis(500);
 /// Nodes preallocate their log, and the temporary directory may be in memory.
@@ -34,9 +32,7 @@ impl Temporary {
         }
         let (port, _reservation) = reserve_block().map_err(Failure::error)?;
 
-        let is_short =
-            |dir: &PathBuf| dir.canonicalize().unwrap_or_default().as_os_str().len() <= MAX_PARENT_BYTES;
-        let parent = Some(std::env::temp_dir()).filter(is_short).unwrap_or_else(|| "/tmp".into());
+        let parent = std::env::temp_dir();
         let dir = tempfile::Builder::new().prefix("bellwether-").tempdir_in(&parent);
         let dir = dir.map_err(cannot("create a directory in", &parent))?;
         let guard = Guard::with_directory(GRACE, dir.path()).map_err(cannot("run", Path::new("/bin/sh")))?;
