@@ -107,7 +107,7 @@ fn every_section_of_the_guarantees_has_tests() {
 #[test]
 fn the_appendix_is_up_to_date() {
     let page = root().join("docs/internals/guarantee-tests.md");
-    if std::env::var_os("TEST_BLESS").is_some() {
+    if std::env::var_os("TEST_BLESS").is_some_and(|value| value == "1") {
         fs::write(&page, appendix()).expect("a writable page");
     }
     assert!(fs::read_to_string(page).is_ok_and(|text| text == appendix()), "run `just bless`");

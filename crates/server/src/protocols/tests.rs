@@ -240,7 +240,7 @@ async fn everything_served_asks_who_it_is() {
     let page = std::fs::read_to_string(PAGE).expect("the page");
     let (before, rest) = page.split_once(BEGIN).expect("a begin");
     let (shown, after) = rest.split_once(END).expect("an end");
-    if std::env::var_os("TEST_BLESS").is_some() {
+    if std::env::var_os("TEST_BLESS").is_some_and(|value| value == "1") {
         std::fs::write(PAGE, format!("{before}{BEGIN}{table}{END}{after}")).expect("written");
     } else {
         assert_eq!(shown, table, "TEST_BLESS=1 writes tests/permissions.md anew");

@@ -399,7 +399,7 @@ fn elections_match_their_traces() {
     for file in files {
         let written = std::fs::read_to_string(&file).expect("a trace");
         let replayed = replay(&written);
-        if std::env::var_os("TEST_BLESS").is_some() {
+        if std::env::var_os("TEST_BLESS").is_some_and(|value| value == "1") {
             std::fs::write(&file, &replayed).expect("written");
         } else {
             assert_eq!(written, replayed, "{}: `just bless` writes it again", file.display());
