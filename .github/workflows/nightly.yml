@@ -13,8 +13,8 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm
-      # The tests create namespaces and mounts.
-      options: --privileged --init
+      # The tests create namespaces, mounts and control groups. Their Docker engine cannot keep its data on overlayfs.
+      options: --privileged --init --cgroupns=host --volume /var/tmp
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5

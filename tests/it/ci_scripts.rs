@@ -1,12 +1,15 @@
 //! The scripts that run the tests: no check may pass without running, and no test may see the caller's settings or
 //! leave something behind.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use bellwether_base::env::platform;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use crate::docs::sources;
@@ -42,10 +45,36 @@ impl Script {
 
     /// Runs it as cargo would.
     fn run(&self, env: &[(&str, &str)]) -> Output {
-        let mut runner = Command::new(root().join("tests/testkit/bin/cargo-runner"));
-        runner.arg(&self.path).current_dir(self.dir.path());
-        runner.env_remove("CI").env_remove("TEST_ALLOWED_SKIPS").envs(env.iter().copied());
-        runner.output().expect("the runner starts")
+        self.command(runner()).arg(&self.path).envs(env.iter().copied()).output().expect("the runner starts")
+    }
+
+    /// A command in its directory, which knows nothing of the run that this test is part of.
+    fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(self.dir.path());
+        command.env_remove("CI").env_remove("TEST_ALLOWED_SKIPS").env_remove("TEST_SKIP_LOG");
+        command
+    }
+
+    /// A script like `.ci/run`, with `--keep-going`. Its steps are the functions `first` and `second`, which find this
+    /// script in `$script` and its directory in `$dir`.
+    fn steps(&self, functions: &str) -> Command {
+        let text = format!("source \"$0\"; STEPS=(first second); {functions}; run_steps --keep-going");
+        let mut command = self.command("bash");
+        command.args(["-euo", "pipefail", "-c", &text]).arg(root().join(".ci/steps"));
+        command
+            .env("script", &self.path)
+            .env("dir", self.dir.path())
+            .env("CARGO_TARGET_DIR", self.dir.path());
+        command
+    }
+
+    async fn wait_written(&self, file: &str) {
+        eventually(PATIENCE, || async {
+            let is_written = fs::read(self.dir.path().join(file)).is_ok_and(|bytes| bytes.ends_with(b"\n"));
+            if is_written { Ok(()) } else { Err(format!("{file} is missing")) }
+        })
+        .await;
     }
 
     fn read(&self, file: &str) -> String {
@@ -65,6 +94,10 @@ impl Script {
         })
         .await;
     }
+}
+
+fn runner() -> PathBuf {
+    root().join("tests/testkit/bin/cargo-runner")
 }
 
 const SETTINGS: [(&str, &str); 5] = [
@@ -141,13 +174,83 @@ fn a_skip_is_listed_last_and_fails_in_ci_unless_it_is_allowed() {
     }
 }
 
-/// The shell scripts below a directory: the files that begin with `#!` and are no Python.
+#[test]
+fn an_editor_may_pass_the_runner_s_own_flags() {
+    let script = Script::as_test("echo \"$@\"");
+    let flags = ["-Z", "unstable-options", "--report-time"];
+    let output = script.command(runner()).arg(&script.path).args(flags).output().expect("the runner starts");
+    assert_eq!(told(&output).trim(), flags.join(" "));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_verdict_of_a_run_has_the_skips_whatever_happens_to_the_logs() {
+    let skip = root().join("tests/testkit/bin/skip");
+    let script = Script::as_test(&format!("'{}' disks 'no root'; printf 'no newline'", skip.display()));
+    let steps = r#"first() { "$testkit/bin/cargo-runner" "$script"; }; second() { : >"$logs/first.log"; }"#;
+    let output = script.steps(steps).output().expect("bash starts");
+
+    let text = told(&output);
+    assert!(output.status.success() && text.contains("\nSKIPPED disks: no root\nci: INCOMPLETE"), "{text}");
+}
+
+/// The paused process has only the mark of the inner supervisor, like a node of a Rust test.
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_signal_ends_a_whole_run() {
+    let to_group: fn(Pid, Signal) -> rustix::io::Result<()> = kill_process_group;
+    for (send, signal) in [
+        (to_group, Signal::INT),
+        (to_group, Signal::TERM),
+        (to_group, Signal::HUP),
+        (kill_process, Signal::TERM),
+        (kill_process, Signal::KILL),
+    ] {
+        let script = Script::as_test(
+            "env -i setsid sleep 600 >/dev/null 2>&1 & kill -STOP $!; echo $! >pid; sleep 600",
+        );
+        let steps = r#"first() { cd "$dir"; "$testkit/bin/cargo-runner" "$script"; }; second() { touch "$dir/second"; }"#;
+        let mut run = script
+            .steps(steps)
+            .process_group(0)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("bash starts");
+        script.wait_written("pid").await;
+
+        send(Pid::from_child(&run), signal).expect("it still runs");
+        assert!(!run.wait().expect("a child").success(), "{signal:?}");
+        script.wait_gone("pid").await;
+        assert!(!script.dir.path().join("second").exists(), "{signal:?}");
+    }
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn the_tests_end_with_cargo() {
+    let script = Script::as_test("echo $$ >pid; exec sleep 600");
+    let mut cargo = script.command("sh");
+    cargo.stderr(Stdio::null());
+    let mut cargo =
+        cargo.args(["-c", r#""$0" "$1"; true"#]).arg(runner()).arg(&script.path).spawn().expect("sh starts");
+    script.wait_written("pid").await;
+
+    cargo.kill().and_then(|()| cargo.wait()).expect("it still runs");
+    script.wait_gone("pid").await;
+}
+
+/// The executable scripts below a directory, except those that make fixtures.
 fn scripts(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in entries(dir) {
-        if path.is_dir() && !path.ends_with("target") {
+        let name = path.file_name().expect("a name").to_string_lossy();
+        if name.starts_with('.') || ["target", "node_modules", "make", "make-pasts"].contains(&&*name) {
+            continue;
+        }
+        if path.is_dir() {
             found.extend(scripts(&path));
-        } else if fs::read(&path).is_ok_and(|bytes| bytes.starts_with(b"#!/usr/bin/env bash")) {
+        } else if path.metadata().is_ok_and(|file| file.permissions().mode() & 0o100 != 0) {
             found.push(path);
         }
     }
@@ -217,6 +320,11 @@ fn every_ignored_test_names_the_step_that_runs_it() {
             let is_run =
                 step.is_some_and(|step| step.starts_with(".ci/") && code.contains(&format!(" \"{step}\"")));
             assert!(is_run, "{}: no script calls run_ignored for {line}", file.display());
+            let is_measurement = matches!(step, Some(".ci/full overload" | ".ci/full soak"));
+            assert!(
+                !is_measurement || file.starts_with(root().join("tests/it")),
+                "only tests/it is measured: {line}"
+            );
             ignored += 1;
         }
     }

@@ -121,7 +121,7 @@ cargo_test() {
 run_ignored() {
     local step=$1 names
     shift
-    [ $# -gt 0 ] || set -- --workspace --test it
+    [ $# -gt 0 ] || set -- --workspace --tests
     names=$(cargo test --locked "$@" -- --list --format json \
         | sed -n "s|.*\"name\": \"\([^\"]*\)\".*\"ignore_message\": \"[^\"]*: $step\".*|\1|p") || return
     [ -n "$names" ] || { echo "error: no test names the step $step" >&2; return 1; }

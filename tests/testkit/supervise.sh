@@ -9,11 +9,11 @@ readonly EXIT_GRACE_SECONDS=12
 # An orphan has no link to its ancestors, so it is recognised by what it has inherited. There are two marks, because
 # Rust tests clear the environment of their children, and Python closes the files of its own.
 descendants() {
-    local file
+    local pattern
+    pattern=$(printf '%s' "$1" | sed 's/[][*?\\]/\\&/g')
     {
-        for file in /proc/[0-9]*/fd/9; do
-            [ ! "$file" -ef "$1/mark" ] || echo "$file"
-        done
+        # Any mark below the directory, because a nested `supervised` replaces the mark by its own.
+        find /proc/[0-9]*/fd/9 -maxdepth 0 -lname "$pattern/*" || true
         grep --files-with-matches --fixed-strings "TMPDIR=$1/tmp" /proc/[0-9]*/environ || true
     } 2>/dev/null | cut -d / -f 3 | sort -u
 }
@@ -42,15 +42,38 @@ expect_no_descendants() {
     [ -z "$pids" ]
 }
 
+# stop_with_owners DIRECTORY PID...: kills the descendants as soon as one of these processes has ended. A signal to
+# a single process, as `kill` or an editor sends it, reaches none of its children.
+stop_with_owners() {
+    local owner
+    while sleep 0.2; do
+        for owner in "${@:2}"; do
+            # A process of another user takes no signal.
+            kill -0 "$owner" || [ -d "/proc/$owner" ] || { kill_descendants "$1"; return; }
+        done
+    done
+}
+
+# report_skips FILE: hands the skips to the enclosing supervisor. The outermost one prints them.
+report_skips() {
+    if [ -n "${TEST_SKIP_LOG:-}" ]; then
+        cat "$1" >>"$TEST_SKIP_LOG"
+    else
+        cat "$1" >&2
+    fi
+}
+
 clean_up() {
+    [ -z "${watchdog:-}" ] || kill "$watchdog" 2>/dev/null || true
     kill_descendants "$1"
     # Tests make directories read-only.
     chmod -R u+rwX "$1" 2>/dev/null || true
     rm -rf "$1"
 }
 
-# supervised COMMAND...: runs it with its own TMPDIR, and lists its skips at the end. Fails if the command fails or
-# leaves a process behind. However it ends, its processes are killed and its temporary files are deleted.
+# supervised OWNER COMMAND...: runs it with its own TMPDIR, and lists its skips at the end. Fails if the command fails or
+# leaves a process behind. However it ends, its processes are killed and its temporary files are deleted. It also ends
+# with this script, and with the process whose id is OWNER.
 supervised() (
     # A short name, because the path of a Unix socket may have only about 100 bytes.
     scratch=$(mktemp -d "${TMPDIR:-/tmp}/bw.XXXX") || exit
@@ -64,6 +87,8 @@ supervised() (
     chmod 755 "$scratch"
     mkdir -m 1777 "$scratch/tmp"
     touch "$scratch/mark" "$scratch/skips"
+    stop_with_owners "$scratch" $$ "$1" </dev/null >/dev/null 2>&1 &
+    watchdog=$!
 
     # Not in a condition, in which a shell function would go on after a command that failed.
     set +e
@@ -71,11 +96,11 @@ supervised() (
         set -e
         # shellcheck disable=SC2030  # Only the command is meant to see them.
         export TMPDIR=$scratch/tmp TEST_SKIP_LOG=$scratch/skips
-        "$@"
+        "${@:2}"
     ) 9<"$scratch/mark"
     code=$?
 
-    cat "$scratch/skips" >&2
+    report_skips "$scratch/skips"
     [ "$code" != 0 ] || expect_no_descendants "$scratch" || code=1
     exit "$code"
 )
