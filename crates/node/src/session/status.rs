@@ -101,11 +101,13 @@ fn as_milliseconds<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Er
 impl Session {
     /// Returns only role, term and leader, which is cheap enough for every reply.
     pub fn leadership(&self) -> Leadership {
+        // Reads are served a moment before the rest of the node runs.
+        let recovered = self.node().reads.has_recovered();
         let Some(running) = self.running() else {
-            return Leadership { role: Role::Follower, term: 0, leader: None, recovered: false };
+            return Leadership { role: Role::Follower, term: 0, leader: None, recovered };
         };
         let Summary { role, term, leader } = running.consensus.summary();
-        Leadership { role, term, leader, recovered: self.node().reads.has_recovered() }
+        Leadership { role, term, leader, recovered }
     }
 
     pub fn status(&self) -> Status {
