@@ -69,10 +69,14 @@ async fn one_node_may_move_while_the_others_run() {
         cluster.start(moved).await;
         works(&cluster, "1").await;
         wait_for_urls(&cluster, &cluster.urls()).await;
-        let other = (moved + 1) % 3;
-        assert!(
-            cluster.told(other, &format!("{} is reached at {}", cluster.name(moved), cluster.url(moved)))
-        );
+
+        // The leader says so. A follower may learn the address from the log before the node has called it.
+        let line = format!("{} is reached at {}", cluster.name(moved), cluster.url(moved));
+        eventually(PATIENCE, || async {
+            let is_told = others(moved).iter().any(|&other| cluster.told(other, &line));
+            if is_told { Ok(()) } else { Err(format!("nobody has logged {line:?}")) }
+        })
+        .await;
     }
 }
 

@@ -262,7 +262,8 @@ async fn with_a_full_disk_every_record_is_written_later_or_counted() {
     for _ in 0..WRITES {
         etcd.put(&key, "1", 0).await.expect("the node keeps serving");
     }
-    assert!(cluster.told(0, "Cannot write the audit log") && cluster.told(0, "Dropping audit records"));
+    cluster.wait_told(0, "Cannot write the audit log").await;
+    cluster.wait_told(0, "Dropping audit records").await;
     let metrics = cluster.get(0, "/metrics").await.text();
 
     fs::remove_file(&audit.path).expect("removed");

@@ -296,6 +296,6 @@ async fn a_peer_url_that_leads_to_another_program_is_named() {
     let cluster = Cluster::new(1, &[("PEERS", &url)]);
     cluster.start(0).await;
     cluster.wait_told(0, &format!("{url} is another program")).await;
-    assert!(cluster.told(0, "404 Not Found"));
+    cluster.wait_told(0, "404 Not Found").await;
     other.abort();
 }

@@ -22,7 +22,7 @@ async fn repeat(test: &str, episode: impl AsyncFn(u64) -> Option<usize>) {
     let first = seed();
     let (began, mut operations) = (Instant::now(), 0);
     for seed in first.. {
-        println!("reproduce: TEST_SEED={seed} cargo test --test it {test} -- --ignored");
+        println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it {test} -- --ignored");
         let Some(checked) = episode(seed).await else { return };
         operations += checked;
         if began.elapsed() >= length {

@@ -117,7 +117,7 @@ fn a_test_sees_none_of_the_caller_s_settings() {
         assert!(!env.lines().any(|line| line.starts_with(&format!("{name}="))), "{env}");
     }
     assert!(env.contains("TEST_SEED=7 8\n"), "{env}");
-    assert_eq!(script.read("home"), "");
+    assert_eq!(script.read("home"), ".curlrc");
 }
 
 #[test]
@@ -172,6 +172,29 @@ fn a_skip_is_listed_last_and_fails_in_ci_unless_it_is_allowed() {
         let output = script.run(env);
         assert!(!output.status.success() && told(&output).contains("no root"), "{env:?}: {output:?}");
     }
+}
+
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn a_second_interrupt_does_not_stop_the_cleaning() {
+    let script =
+        Script::as_test("cd \"$TMPDIR\"; seq 3000 | xargs touch; pwd >\"$OLDPWD/dir\"; exec sleep 600");
+    let mut command = script.command(runner());
+    let mut run =
+        command.arg(&script.path).process_group(0).stderr(Stdio::null()).spawn().expect("it starts");
+    script.wait_written("dir").await;
+
+    eventually(PATIENCE, || async {
+        // It fails when the group is gone.
+        let _ = kill_process_group(Pid::from_child(&run), Signal::INT);
+        if Path::new(&script.read("dir")).exists() {
+            Err("the files are still there".to_owned())
+        } else {
+            Ok(())
+        }
+    })
+    .await;
+    assert!(!run.wait().expect("a child").success());
 }
 
 #[test]
@@ -303,6 +326,7 @@ fn every_step_is_in_its_list() {
 
 #[test]
 fn every_ignored_test_names_the_step_that_runs_it() {
+    const FORM: &str = r#"#[ignore = "waits for a timeout: .ci/run slow"]"#;
     let (code, _) = reachable_code();
     let mut ignored = 0;
     for file in sources() {
@@ -319,7 +343,7 @@ fn every_ignored_test_names_the_step_that_runs_it() {
             }
             let is_run =
                 step.is_some_and(|step| step.starts_with(".ci/") && code.contains(&format!(" \"{step}\"")));
-            assert!(is_run, "{}: no script calls run_ignored for {line}", file.display());
+            assert!(is_run, "{}: no step runs {line}. Name one, as in {FORM}", file.display());
             let is_measurement = matches!(step, Some(".ci/full overload" | ".ci/full soak"));
             assert!(
                 !is_measurement || file.starts_with(root().join("tests/it")),

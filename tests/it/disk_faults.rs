@@ -116,7 +116,7 @@ async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
         let last = 3 - old - new;
         cluster.wait_leader_among(&[last]).await;
         eventually_answers(&cluster, old, "/key/more?forward=true", 200).await;
-        assert!(cluster.told(old, "whose disk has more room"), "{policy}: not by a hand-over");
+        cluster.wait_told(old, "whose disk has more room").await;
     }
 }
 

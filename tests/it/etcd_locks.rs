@@ -228,7 +228,7 @@ async fn a_lock_has_one_holder_at_a_time_whatever_dies() {
     let rounds = env_number("TEST_LOCK_ROUNDS", DEFAULT_ROUNDS);
     let seed = seed();
     println!(
-        "reproduce: TEST_SEED={seed} TEST_LOCK_ROUNDS={rounds} cargo test --test it a_lock_has -- --ignored"
+        "reproduce: TEST_SEED={seed} TEST_LOCK_ROUNDS={rounds} cargo test --workspace --test it a_lock_has -- --ignored"
     );
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let mut rng = Rng::new(seed);

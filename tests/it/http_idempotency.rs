@@ -73,7 +73,7 @@ async fn blind_retries_take_effect_once_while_leaders_are_killed() {
     let _alone = crate::support::alone().await;
     let (kills, seed) = (env_number("TEST_KILLS", DEFAULT_KILLS), seed());
     println!(
-        "reproduce: TEST_SEED={seed} TEST_KILLS={kills} cargo test --test it blind_retries -- --ignored"
+        "reproduce: TEST_SEED={seed} TEST_KILLS={kills} cargo test --workspace --test it blind_retries -- --ignored"
     );
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let (mut rng, tally) = (Rng::new(seed), Arc::new(Tally::default()));

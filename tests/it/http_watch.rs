@@ -161,7 +161,9 @@ impl Watcher {
 async fn a_watch_goes_on_at_another_node_and_misses_nothing() {
     let _alone = crate::support::alone().await;
     let (rounds, seed) = (env_number("TEST_WATCH_ROUNDS", DEFAULT_ROUNDS), seed());
-    println!("reproduce: TEST_SEED={seed} TEST_WATCH_ROUNDS={rounds} cargo test --test it a_watch_goes_on");
+    println!(
+        "reproduce: TEST_SEED={seed} TEST_WATCH_ROUNDS={rounds} cargo test --workspace --test it a_watch_goes_on"
+    );
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let mut rng = Rng::new(seed);
     let begun = cluster.status(0).await.expect("answers")["revision"].as_u64().expect("a revision");

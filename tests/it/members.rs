@@ -64,7 +64,7 @@ async fn nothing_is_lost_when_a_cluster_grows_and_shrinks_and_nodes_are_killed()
     let (began, length) = (Instant::now(), Duration::from_secs(env_number("TEST_CAMPAIGN_SECONDS", 0)));
     let (cluster, seed) = (Arc::new(Cluster::new(5, &[])), seed());
     println!(
-        "reproduce: TEST_SEED={seed} cargo test --test it when_a_cluster_grows_and_shrinks -- --ignored"
+        "reproduce: TEST_SEED={seed} cargo test --workspace --test it when_a_cluster_grows_and_shrinks -- --ignored"
     );
     let (observer, mut rng) = (Observer::start(&cluster.ports()), Rng::new(seed));
     cluster.start_alone(0).await;

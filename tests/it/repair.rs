@@ -126,7 +126,7 @@ async fn an_older_table_and_one_of_another_cluster_are_replaced_too() {
         fs::write(table(&cluster, i), wrong).expect("written");
         cluster.start(i).await;
         cluster.wait_told(i, REPAIRED).await;
-        assert!(cluster.told(i, cause), "{}", cluster.log(i));
+        cluster.wait_told(i, cause).await;
         expect_balance(&cluster, i).await;
     }
     cluster.wait_equal_hashes().await;

@@ -1,17 +1,14 @@
 //! The settings of a real process, and those that change the rights of clients.
 
-use std::process::Command;
-
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde_json::json;
 
 use crate::support::repository::read;
-use crate::support::{Certs, Cluster, PATIENCE, Raw, Request, eventually, free_ports};
+use crate::support::{Certs, Cluster, PATIENCE, Raw, Request, bare_command, eventually, free_ports};
 
 /// The exit code and the messages of `bellwether` for settings that it cannot use.
 fn refused(arguments: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    let output = command.args(arguments).env_clear().envs(variables.iter().copied()).output();
+    let output = bare_command().args(arguments).envs(variables.iter().copied()).output();
     let output = output.expect("the binary under test starts");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }

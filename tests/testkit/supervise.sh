@@ -64,6 +64,8 @@ report_skips() {
 }
 
 clean_up() {
+    # People press Ctrl-C twice, and close the terminal.
+    trap '' HUP INT PIPE TERM
     [ -z "${watchdog:-}" ] || kill "$watchdog" 2>/dev/null || true
     kill_descendants "$1"
     # Tests make directories read-only.

@@ -164,7 +164,7 @@ async fn http2_floods_are_ended_or_borne_in_bounded_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn random_bytes_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
-    println!("reproduce: TEST_SEED={seed} cargo test --test it random_bytes_change_nothing");
+    println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it random_bytes_change_nothing");
     let cluster = Cluster::started(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut rng = Rng::new(seed);

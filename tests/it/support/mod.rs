@@ -31,7 +31,7 @@ pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_struck};
 pub use measure::{Peak, may_open, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_a_term};
-pub use program::{bellwether, client, done, search_path, told};
+pub use program::{bare_command, bellwether, client, done, search_path, told};
 pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
 pub use small_disk::SmallDisk;

@@ -8,7 +8,15 @@ use bellwether_client::Client;
 use super::Cluster;
 
 pub fn bellwether(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_bellwether")).args(arguments).env_clear().output().expect("it runs")
+    bare_command().args(arguments).output().expect("it runs")
+}
+
+/// The program, without any setting. It keeps the tests' own `HOME`, or it would look up the caller's, and find the
+/// contexts there.
+pub fn bare_command() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
+    command.env_clear().envs(std::env::var_os("HOME").map(|home| ("HOME", home)));
+    command
 }
 
 /// Runs a command that must succeed, and returns its standard output.

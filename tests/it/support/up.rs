@@ -55,6 +55,11 @@ impl Up {
             .expect("the binary under test starts");
         let up = Self { process, first_port, dir, speaks_tls: own_flags.contains(&"--tls") };
         eventually(PATIENCE, || async {
+            // Until `up` has written its context, a command would ask the default ports, where the caller's own cluster
+            // may run. The socket comes after the context.
+            if up.speaks_tls && !up.dir.path().join("bellwether-data/cluster/control.sock").exists() {
+                return Err(format!("it has not started: {}", up.log()));
+            }
             let table = up.run("bellwether status").unwrap_or_else(|why| why);
             let ready = table.lines().filter(|line| line.ends_with(" yes")).count() == usize::from(NODES);
             if ready { Ok(()) } else { Err(format!("{table}\n{}", up.log())) }

@@ -2,7 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-/// Reports that the calling test cannot run here. The skip is listed below the results.
+/// Reports that the calling test cannot run here. The skip is listed below the results. Call it from the test itself,
+/// not from a task that the test has spawned.
 ///
 /// Panics in CI, unless `TEST_ALLOWED_SKIPS` names the test.
 #[track_caller]
