@@ -133,7 +133,7 @@ impl ShortPath {
         let socket = std::path::absolute(socket)?;
         let (dir, name) = socket.parent().zip(socket.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
 
-        // Not in TMPDIR, which may be long itself. Nobody else may replace the link.
+        // Not in TMPDIR, which may be long itself. The directory is private, so that the link cannot be replaced.
         let private = std::fs::Permissions::from_mode(0o700);
         let link_dir =
             tempfile::Builder::new().prefix("bellwether-").permissions(private).tempdir_in("/tmp")?;
