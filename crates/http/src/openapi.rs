@@ -290,8 +290,8 @@ mod tests {
     #[test]
     fn no_schema_is_a_boolean() {
         fn check(value: &Value, path: &str) {
-            let is_flag =
-                ["/required", "/additionalProperties", "/default"].iter().any(|flag| path.ends_with(flag));
+            let flags = ["/required", "/additionalProperties", "/default", "/allowEmptyValue"];
+            let is_flag = flags.iter().any(|flag| path.ends_with(flag));
             match value {
                 Value::Bool(_) => assert!(is_flag, "{path}"),
                 Value::Object(fields) => {
