@@ -121,6 +121,16 @@ fn a_test_sees_none_of_the_caller_s_settings() {
 }
 
 #[test]
+fn a_test_s_temporary_directory_needs_no_quotes() {
+    let script = Script::as_test("echo $TMPDIR >dir");
+    let odd = script.dir.path().join("My [Files]");
+    fs::create_dir(&odd).expect("created");
+
+    assert!(script.run(&[("TMPDIR", &odd.display().to_string())]).status.success());
+    assert!(!script.read("dir").contains([' ', '[']), "{}", script.read("dir"));
+}
+
+#[test]
 fn the_program_of_cargo_run_sees_all_of_them() {
     let output = Script::at("debug/bellwether", "env; echo arguments: $#; exit 3").run(&SETTINGS);
 

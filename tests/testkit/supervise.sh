@@ -9,11 +9,9 @@ readonly EXIT_GRACE_SECONDS=12
 # An orphan has no link to its ancestors, so it is recognised by what it has inherited. There are two marks, because
 # Rust tests clear the environment of their children, and Python closes the files of its own.
 descendants() {
-    local pattern
-    pattern=$(printf '%s' "$1" | sed 's/[][*?\\]/\\&/g')
     {
         # Any mark below the directory, because a nested `supervised` replaces the mark by its own.
-        find /proc/[0-9]*/fd/9 -maxdepth 0 -lname "$pattern/*" || true
+        find /proc/[0-9]*/fd/9 -maxdepth 0 -lname "$1/*" || true
         grep --files-with-matches --fixed-strings "TMPDIR=$1/tmp" /proc/[0-9]*/environ || true
     } 2>/dev/null | cut -d / -f 3 | sort -u
 }
@@ -77,9 +75,10 @@ clean_up() {
 # leaves a process behind. However it ends, its processes are killed and its temporary files are deleted. It also ends
 # with this script, and with the process whose id is OWNER.
 supervised() (
-    # A short name, because the path of a Unix socket may have only about 100 bytes.
-    scratch=$(mktemp -d "${TMPDIR:-/tmp}/bw.XXXX") || exit
-    scratch=$(cd "$scratch" && pwd -P)
+    parent=$(cd "${TMPDIR:-/tmp}" >/dev/null && pwd -P) || exit
+    # Tests put their paths into shell commands and patterns, in which a space or a bracket would name another file.
+    [[ $parent != *[!A-Za-z0-9/._-]* ]] || parent=$(cd /tmp && pwd -P)
+    scratch=$(mktemp -d "$parent/bw.XXXX") || exit
     trap 'clean_up "$scratch"' EXIT
     trap 'exit 129' HUP
     trap 'exit 130' INT
