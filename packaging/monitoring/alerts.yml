@@ -39,6 +39,19 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from the other members."
 
+      # One alert for each side. An emptied node is in conflict for a moment, before it rejoins by itself.
+      - alert: BellwetherConflict
+        expr: max by (job, nodes) (bellwether_conflict_keys)
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The nodes of {{ $labels.job }} have different histories. That of {{ $labels.nodes }} has {{ $value }} keys
+            {{- with printf "max(bellwether_conflict_newest_write_timestamp_seconds{job=%q,nodes=%q})" $labels.job $labels.nodes | query }}
+            and was last written at {{ . | first | value | humanizeTimestamp }}{{ end }}.
+            `bellwether doctor` shows the command that keeps it.
+
       - alert: BellwetherDiskHangs
         expr: group without (severity) (bellwether_finding{cause="hung-disk", severity!="note"})
         for: 30s

@@ -38,6 +38,94 @@ pub struct Identity {
     /// The term up to which the last repair has brought the table. The node may never have taken part in it.
     #[prost(uint64, tag = "13")]
     pub repaired_term: u64,
+    /// Older versions drop the following fields. With `yields` or `fence`, or with `departure` in a member's identity, `refusal` is
+    /// set only to keep them from starting.
+    #[prost(message, optional, tag = "14")]
+    pub restore: ::core::option::Option<Restore>,
+    #[prost(message, optional, tag = "15")]
+    pub yields: ::core::option::Option<Yield>,
+    #[prost(message, optional, tag = "16")]
+    pub fence: ::core::option::Option<Fence>,
+    #[prost(message, optional, tag = "17")]
+    pub departure: ::core::option::Option<Departure>,
+    /// Subdirectories with the data of this directory's former members.
+    #[prost(string, repeated, tag = "18")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The backup from which the cluster was restored, and the state directly after that.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Restore {
+    #[prost(fixed64, tag = "1")]
+    pub digest: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(uint64, tag = "3")]
+    pub users_revision: u64,
+    #[prost(fixed64, tag = "4")]
+    pub leases_digest: u64,
+}
+/// Another cluster to which this node has given way, as it was at that time.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Yield {
+    #[prost(uint64, tag = "1")]
+    pub cluster: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<Rival>,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    #[prost(uint64, tag = "5")]
+    pub newest_write_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rival {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// The member as which it has called this node. 0: this node's own settings or members name it.
+    #[prost(uint64, tag = "3")]
+    pub called_as: u64,
+}
+/// Keeps this node out of consensus, because its history has forked from that of other members.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Fence {
+    /// False if this directory was rolled back. True if a quorum of others was, and has continued.
+    #[prost(bool, tag = "1")]
+    pub is_left_behind: bool,
+    #[prost(message, repeated, tag = "2")]
+    pub witnesses: ::prost::alloc::vec::Vec<Witness>,
+}
+/// A member on the other side of the fork.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Witness {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_voter: bool,
+    #[prost(string, tag = "4")]
+    pub why: ::prost::alloc::string::String,
+}
+/// In a member's identity: the next start sets the data aside. In its successor's: how to find the next cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Departure {
+    /// The nodes whose cluster to join.
+    #[prost(string, repeated, tag = "1")]
+    pub urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A cluster that this node must not join again. 0: none.
+    #[prost(uint64, tag = "2")]
+    pub avoids: u64,
+    /// False if there is no data, so that the files are deleted.
+    #[prost(bool, tag = "3")]
+    pub keeps_data: bool,
+    /// True if this node bootstraps a new cluster with its own data instead of joining one.
+    #[prost(bool, tag = "4")]
+    pub recovers: bool,
+    #[prost(bool, tag = "5")]
+    pub stays_learner: bool,
 }
 /// The reason why this node must not serve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -119,4 +207,7 @@ pub struct PeerRun {
     /// The member's address when this was written, for a node that cannot read the membership in its table.
     #[prost(string, tag = "7")]
     pub url: ::prost::alloc::string::String,
+    /// As in bellwether.peer.v1.MemberRun.
+    #[prost(uint64, tag = "8")]
+    pub applied: u64,
 }

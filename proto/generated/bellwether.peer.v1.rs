@@ -22,6 +22,9 @@ pub struct Header {
     /// The term of the sender's vote when `run` began. 0: unknown.
     #[prost(uint64, tag = "8")]
     pub first_term: u64,
+    /// The index of the sender's last log entry when `run` began. Older versions send none.
+    #[prost(uint64, optional, tag = "9")]
+    pub log_end: ::core::option::Option<u64>,
 }
 /// One run of one data directory. If it does not descend from the run that a member knows, it
 /// comes from a copy of the directory.
@@ -92,6 +95,12 @@ pub struct MemberRun {
     pub ancestors: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "5")]
     pub first_term: u64,
+    /// The member has had the log up to this committed entry on disk during `run`. 0: unknown.
+    #[prost(uint64, tag = "6")]
+    pub applied: u64,
+    /// As in Header.
+    #[prost(uint64, optional, tag = "7")]
+    pub log_end: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogId {
@@ -145,6 +154,9 @@ pub struct AppendRequest {
     pub entries: ::prost::alloc::vec::Vec<Entry>,
     #[prost(message, optional, tag = "5")]
     pub commit: ::core::option::Option<LogId>,
+    /// The last entry that the sender has applied, and so has on disk for good. 0: unknown.
+    #[prost(uint64, tag = "6")]
+    pub applied: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendReply {
@@ -213,6 +225,9 @@ pub struct Ping {
     /// The sender's wall clock, in milliseconds since the Unix epoch, for the diagnosis of wrong clocks. 0: unknown.
     #[prost(uint64, tag = "3")]
     pub time_ms: u64,
+    /// As in AppendRequest.
+    #[prost(uint64, tag = "4")]
+    pub applied: u64,
 }
 /// How good a leader the sender would be.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -605,6 +620,10 @@ pub struct HelloRequest {
     /// The identity of the sender. Empty for a tool.
     #[prost(message, optional, tag = "1")]
     pub me: ::core::option::Option<Identity>,
+    /// Only from a member that compares its directory with its peers. `to` is the member that it expects at this
+    /// address, or 0. Older versions send none.
+    #[prost(message, optional, tag = "2")]
+    pub header: ::core::option::Option<Header>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Identity {
@@ -659,6 +678,111 @@ pub struct HelloReply {
     /// Entries up to this term may have come with a repair of the table, which any member sends without asking.
     #[prost(uint64, tag = "14")]
     pub repaired_term: u64,
+    /// Present if `begun`. Older versions send none.
+    #[prost(message, optional, tag = "15")]
+    pub report: ::core::option::Option<Report>,
+    /// Subdirectories with data that this node has set aside, unless it is `begun`.
+    #[prost(string, repeated, tag = "16")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The evidence from which nodes decide who may serve, if they have different histories.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Report {
+    #[prost(enumeration = "report::State", tag = "1")]
+    pub state: i32,
+    #[prost(string, tag = "2")]
+    pub client_url: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+    /// In milliseconds since the Unix epoch. 0: unknown.
+    #[prost(uint64, tag = "5")]
+    pub newest_write_ms: u64,
+    #[prost(message, optional, tag = "6")]
+    pub last: ::core::option::Option<LogId>,
+    #[prost(uint64, tag = "7")]
+    pub applied: u64,
+    /// The index of the last membership that it has applied.
+    #[prost(uint64, tag = "8")]
+    pub membership_index: u64,
+    #[prost(bool, tag = "9")]
+    pub has_data: bool,
+    /// True if its data has changed since its cluster was bootstrapped or restored.
+    #[prost(bool, tag = "10")]
+    pub has_writes: bool,
+    /// The digest of the backup from which its cluster was restored. 0: none.
+    #[prost(fixed64, tag = "11")]
+    pub backup: u64,
+    /// The last boot of each member that it knows, and its own.
+    #[prost(message, repeated, tag = "12")]
+    pub boots: ::prost::alloc::vec::Vec<MemberRun>,
+    /// The cluster to which it has given way. 0: none.
+    #[prost(uint64, tag = "13")]
+    pub yields_to: u64,
+    /// The members that take it for a copy, although it works in a quorum.
+    #[prost(uint64, repeated, tag = "14")]
+    pub overrules: ::prost::alloc::vec::Vec<u64>,
+    /// The members of other clusters with which it shares a configuration.
+    #[prost(uint64, repeated, tag = "15")]
+    pub rivals: ::prost::alloc::vec::Vec<u64>,
+    /// The number of nodes that it has found in its own cluster, and whether they are a quorum.
+    #[prost(uint32, tag = "16")]
+    pub side_size: u32,
+    #[prost(bool, tag = "17")]
+    pub side_has_quorum: bool,
+}
+/// Nested message and enum types in `Report`.
+pub mod report {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// It has not compared its directory with its peers yet.
+        Checking = 0,
+        Serving = 1,
+        /// It takes part in consensus, but serves no clients.
+        Held = 2,
+        /// It takes no part in consensus, because a member knows of a later state of its directory.
+        RolledBack = 3,
+        /// It takes no part in consensus, because a quorum has continued from an earlier state.
+        LeftBehind = 4,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Checking => "CHECKING",
+                Self::Serving => "SERVING",
+                Self::Held => "HELD",
+                Self::RolledBack => "ROLLED_BACK",
+                Self::LeftBehind => "LEFT_BEHIND",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CHECKING" => Some(Self::Checking),
+                "SERVING" => Some(Self::Serving),
+                "HELD" => Some(Self::Held),
+                "ROLLED_BACK" => Some(Self::RolledBack),
+                "LEFT_BEHIND" => Some(Self::LeftBehind),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acquaintance {
@@ -686,6 +810,9 @@ pub struct JoinRequest {
     /// The id that the node had in an etcd whose data the cluster has taken over. 0: none.
     #[prost(uint64, tag = "6")]
     pub etcd_member: u64,
+    /// True if the node was a read replica in the cluster that it has left, and must stay one.
+    #[prost(bool, tag = "7")]
+    pub stays_learner: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinReply {

@@ -29,8 +29,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use self::commands::docs;
 use self::commands::{
     alarm, bench, certs, del, doctor, du, elect, etcd, export, get, healthcheck, history, import, incr, lab,
-    leader, lease, lock, login, ls, man, member, node, put, recover, revert, serve, snapshot, status,
-    template, top, txn, up, upgrade, users, watch,
+    leader, lease, lock, login, ls, man, member, node, put, recover, resolve, revert, serve, snapshot,
+    status, template, top, txn, up, upgrade, users, watch,
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
@@ -120,6 +120,8 @@ enum Command {
     Snapshot(snapshot::Snapshot),
     /// Create a new cluster from the remaining nodes after a permanent quorum loss
     Recover(Box<recover::Recover>),
+    /// Choose whose data to keep when the nodes have different histories
+    Resolve(resolve::Resolve),
     /// Transfer the leadership to another node
     Leader(leader::Leader),
     /// Show whether an upgrade can still be rolled back, or finish it
@@ -195,6 +197,7 @@ impl Cli {
             Command::Member(member) => member.run(),
             Command::Snapshot(snapshot) => snapshot.run(),
             Command::Recover(recover) => recover.run(),
+            Command::Resolve(resolve) => resolve.run(),
             Command::Leader(leader) => leader.run(),
             Command::Upgrade(upgrade) => upgrade.run(),
             Command::Auth(auth) => auth.run(),

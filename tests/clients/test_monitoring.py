@@ -128,3 +128,12 @@ def test_a_stat_panel_has_no_good_news_of_a_dead_cluster(tmp_path: Path, panel: 
     (metric,) = re.findall(r"bellwether_\w+", query)
     check(tmp_path, {metric: ALWAYS}, query, {"{}": 1})
     check(tmp_path, {metric: ENDS}, query, {"{}": 0} if panel["title"] in ("Ready members", "Leaders") else {})
+
+
+def test_a_conflict_fires_one_alert_for_each_side(tmp_path: Path) -> None:
+    series = {
+        f'bellwether_conflict_keys{{instance="{instance}",nodes="{nodes}"}}': ALWAYS
+        for instance in "ab"
+        for nodes in ("node-1", "node-2 and node-3")
+    }
+    check(tmp_path, series, 'count(ALERTS{alertname="BellwetherConflict",alertstate="firing"})', {"{}": 2})

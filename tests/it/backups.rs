@@ -354,6 +354,6 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     let mut env = old.env_alone(1);
     env.push(("PEERS".to_owned(), new.url(0)));
     old.spawn_with(1, &env);
-    assert_ne!(old.wait_exit(1).await, Some(0));
-    assert!(old.told(1, "this directory belongs to cluster"));
+    old.wait_text(1, "/readyz", "the nodes belong to different clusters").await;
+    new.put(0, "/key/undisturbed", "1").await.expect(200);
 }

@@ -187,12 +187,13 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
     let log = refused(&cluster, "renamed", &env).await;
     assert!(log.contains("node-2") && log.contains("node-9"), "names both:\n{log}");
 
+    other.put(0, "/key/theirs", "1").await.expect(200);
     other.kill9(0);
     let mut env = cluster.env_of(1);
     set(&mut env, "NODE_ID", other.name(0).to_owned());
     set(&mut env, "DATA_DIR", other.data_dir(0).display().to_string());
-    let log = refused(&cluster, "other-cluster", &env).await;
-    assert!(log.contains("cluster"), "says that it is another cluster's:\n{log}");
+    cluster.start_with(1, &env).await;
+    cluster.wait_text(1, "/readyz", "the nodes belong to different clusters").await;
 
     cluster.start(1).await;
     let leader = cluster.wait_leader().await;

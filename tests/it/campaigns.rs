@@ -8,6 +8,7 @@
 
 mod faults;
 mod membership;
+mod operator;
 
 use std::time::{Duration, Instant};
 

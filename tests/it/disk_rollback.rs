@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, copy_dir, eventually};
+use crate::support::advice::{paste, wait_choice, wait_one_cluster};
+use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, told};
 
 const WRITES: usize = 50;
+const FENCED: &str = "a data directory was rolled back";
 
 /// Makes a copy of a node's directory.
 pub fn keep_copy(cluster: &Cluster, i: usize) -> PathBuf {
@@ -73,20 +75,25 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     cluster.kill9(leader);
     cluster.start(witness).await;
     cluster.spawn(restored);
-    assert_eq!(cluster.wait_exit(restored).await, Some(1));
+    cluster.wait_text(restored, "/readyz", FENCED).await;
     assert!(cluster.told(restored, "put back to an older one"));
 
-    // A supervisor starts it again and again, also while nobody who knows better is running.
-    let refused = Files::read(&cluster.data_dir(restored));
+    // It stays out of consensus while nobody who knows better is running.
     cluster.kill9(witness);
+    cluster.start(restored).await;
+    cluster.wait_text(restored, "/readyz", "not answering").await;
+
+    // Once the cluster works without it, it ends, however often a supervisor starts it.
+    cluster.start(witness).await;
+    cluster.start(leader).await;
+    assert_eq!(cluster.wait_exit(restored).await, Some(1));
+    let refused = Files::read(&cluster.data_dir(restored));
     for _ in 0..3 {
         assert_eq!(cluster.try_start(restored).await, Err(Some(1)));
     }
     assert!(cluster.told(restored, "was refused at an earlier start, and stays refused"));
     assert_eq!(Files::read(&cluster.data_dir(restored)).changes(&refused), Vec::<&String>::new());
 
-    cluster.start(witness).await;
-    cluster.start(leader).await;
     let leader = cluster.wait_leader().await;
     expect_all_writes(&cluster, leader).await;
     comes_back_empty(&cluster, restored).await;
@@ -111,7 +118,7 @@ async fn a_copy_does_not_pass_by_having_its_table_repaired() {
     std::fs::write(cluster.data_dir(restored).join("state.redb"), "").expect("written");
     cluster.start(first).await;
     cluster.spawn(restored);
-    assert_eq!(cluster.wait_exit(restored).await, Some(1));
+    cluster.wait_text(restored, "/readyz", FENCED).await;
     assert!(cluster.told(restored, "Repaired") && cluster.told(restored, "put back to an older one"));
 }
 
@@ -174,7 +181,7 @@ async fn a_copy_that_is_refused_late_takes_its_registration_back() {
 
     // Two members are no majority, so the copy cannot promise anything before this one refuses it.
     cluster.start(0).await;
-    assert_eq!(cluster.wait_exit(cloned).await, Some(1));
+    cluster.wait_told(cloned, "Starting again").await;
     put_back(&cluster, cloned, &original);
     for i in [cloned, 2, 3] {
         cluster.start(i).await;
@@ -227,10 +234,11 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
 
     put_back(&cluster, restored, &copy);
     cluster.spawn(restored);
-    assert_eq!(cluster.wait_exit(restored).await, Some(1));
+    cluster.wait_text(restored, "/readyz", FENCED).await;
     assert!(cluster.told(restored, "but it acknowledged entry"));
 
     cluster.start(other).await;
+    assert_eq!(cluster.wait_exit(restored).await, Some(1));
     let leader = cluster.wait_leader().await;
     expect_all_writes(&cluster, leader).await;
     comes_back_empty(&cluster, restored).await;
@@ -277,4 +285,86 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
     cluster.put(leader, "/key/after", "2").await.expect(200);
     cluster.kill9(has_all);
     comes_back_empty(&cluster, has_all).await;
+}
+
+/// The followers know what the leader has applied, also after their own restart.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_the_running_leader_is_refused() {
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let [leader, one, other] = roles(&cluster).await;
+    cluster.pause(leader);
+    let copy = keep_copy(&cluster, leader);
+    cluster.resume(leader);
+    write(&cluster, cluster.wait_leader().await).await;
+
+    put_back(&cluster, leader, &copy);
+    for i in [one, other] {
+        cluster.stop(i).await;
+        cluster.start(i).await;
+    }
+    cluster.spawn(leader);
+    assert_eq!(cluster.wait_exit(leader).await, Some(1));
+    assert!(cluster.told(leader, "but it acknowledged entry"));
+    expect_all_writes(&cluster, one).await;
+}
+
+/// The procedure of the recovery guide, for the worst case: each copy knows of a start that the one before it lacks.
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
+    let cluster = Cluster::started(3, &[]).await;
+    let mut copies = Vec::new();
+    for i in 0..3 {
+        cluster.ask_until(0, Request::put(&format!("/key/before-{i}?forward=true&ack=all"), "1"), 200).await;
+        cluster.stop(i).await;
+        copies.push(keep_copy(&cluster, i));
+        cluster.start(i).await;
+        cluster.wait_leader().await;
+    }
+    (0..3).for_each(|i| put_back(&cluster, i, &copies[i]));
+    (0..3).for_each(|i| cluster.spawn(i));
+
+    wait_choice(&cluster, "node-1 and node-2", 2).await;
+    paste(&wait_choice(&cluster, "node-3", 2).await).expect("resolved");
+    wait_one_cluster(&cluster, &[0, 1, 2]).await;
+    cluster.get(0, "/key/before-2?consistency=linearizable").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
+    let cluster = Cluster::new(4, &[]);
+    let (voters, learner) = ([0, 1, 2], 3);
+    let start = |i: usize| {
+        cluster.spawn_with(i, &if i == 0 { cluster.env_alone(0) } else { cluster.env_to_join(i, 0) })
+    };
+    voters.into_iter().for_each(start);
+    wait_one_cluster(&cluster, &voters).await;
+    cluster.post(0, &format!("/v1/members?learner=true&url={}", cluster.url(learner)), "").await.expect(200);
+    start(learner);
+    wait_one_cluster(&cluster, &[0, 1, 2, learner]).await;
+
+    voters.into_iter().for_each(|i| cluster.kill9(i));
+    let copies = voters.map(|i| keep_copy(&cluster, i));
+    voters.into_iter().for_each(start);
+    write(&cluster, cluster.wait_leader_among(&voters).await).await;
+    cluster.wait_equal_hashes().await;
+
+    // The learner keeps running, and objects to each of them.
+    voters.into_iter().for_each(|i| put_back(&cluster, i, &copies[i]));
+    voters.into_iter().for_each(start);
+    let leader = cluster.wait_leader_among(&voters).await;
+    cluster.put(leader, "/key/new", "1").await.expect(200);
+    cluster.wait_text(learner, "/readyz", "are missing in the cluster").await;
+
+    (0..4).for_each(|i| cluster.kill9(i));
+    let dirs = [leader, learner].map(|i| cluster.data_dir(i).display().to_string());
+    let refused = bellwether(&["recover", &dirs[0], &dirs[1]]);
+    assert!(!refused.status.success() && told(&refused).contains("has forked"), "{refused:?}");
+    assert!(told(&refused).contains("50 keys") && told(&refused).contains("1 key,"), "{refused:?}");
+
+    (0..4).for_each(start);
+    cluster.wait_leader_among(&voters).await;
+    paste(&wait_choice(&cluster, "node-1, node-2 and node-3", 2).await).expect("resolved");
+    wait_one_cluster(&cluster, &[0, 1, 2, learner]).await;
+    cluster.get(learner, "/key/new?consistency=linearizable").await.expect(200);
+    cluster.wait_text(learner, "/readyz", "this node is a learner").await;
 }

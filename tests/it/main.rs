@@ -53,6 +53,7 @@ mod live_directory_loss;
 mod members;
 mod monitoring;
 mod network_faults;
+mod one_cluster;
 mod openapi;
 mod overload;
 mod process_environment;

@@ -10,7 +10,12 @@ const FILES: [&str; 2] = [
     include_str!("../../packaging/monitoring/dashboard.json"),
 ];
 /// These have a type on every node, but a series only in a container with a limit, or when something is wrong.
-const WITHOUT_SERIES: [&str; 2] = ["bellwether_memory_limit_bytes", "bellwether_finding"];
+const WITHOUT_SERIES: [&str; 4] = [
+    "bellwether_conflict_keys",
+    "bellwether_conflict_newest_write_timestamp_seconds",
+    "bellwether_memory_limit_bytes",
+    "bellwether_finding",
+];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_of_the_alerts_and_the_dashboard_exists() {

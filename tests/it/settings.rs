@@ -87,7 +87,7 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
     };
     // ENDPOINT is for the command line.
     for name in [names(&pods), names(&unit)].concat().into_iter().filter(|name| name != "ENDPOINT") {
-        assert!(settings.contains(&format!("| `{name}` |")), "there is no setting {name}");
+        assert!(settings.contains(&format!("| `BELLWETHER_{name}` |")), "there is no setting {name}");
     }
     assert!(pods.contains(&format!("image: bellwether:{}\n", env!("CARGO_PKG_VERSION"))));
     // All probes use the port that needs no certificate.

@@ -112,9 +112,17 @@ def test_a_wrong_endpoint_is_named(endpoints):
         Client(endpoints)
 
 
-def test_it_does_not_fail_over_to_a_stranger(cluster):
+def test_endpoints_of_two_clusters_are_refused(cluster):
     with Cluster("--nodes=1") as stranger, Client(cluster.endpoints + stranger.endpoints) as client:
+        with pytest.raises(bellwether.RefusedError, match="different clusters"):
+            client.put("a", 1)
+
+
+def test_it_does_not_fail_over_to_a_stranger(cluster):
+    with Cluster("--nodes=1") as stranger, Client(stranger.endpoints + cluster.endpoints) as client:
+        stranger.cli("node", "kill", "node-1")
         client.put("a", 1)
+        stranger.cli("node", "start", "node-1")
         cluster.cli("node", "kill", leader_of(cluster))
         assert client.get("a") == 1
 

@@ -41,6 +41,14 @@ advice! {
         make a new cluster from those directories with `bellwether recover`, or from a backup with \
         `bellwether snapshot restore`";
 
+    /// For a node that refuses clients because the nodes have different histories.
+    CHOOSE_A_HISTORY = "`bellwether doctor` shows the command for each choice, none of which loses any files";
+
+    /// For nodes without a cluster, if the only data is that which a former member has left in a subdirectory.
+    RESTORE_KEPT_DATA = "Start a node that still has the cluster. If there is none, make a backup of that \
+        subdirectory with `bellwether snapshot save FILE --data-dir SUBDIRECTORY`, and restore it. To begin without \
+        data instead, move the subdirectory out of DATA_DIR";
+
     /// For a node whose files were taken away while it ran.
     DIRECTORY_DISPLACED = "If DATA_DIR was moved or unmounted, put it back before you start this node again. \
         Otherwise a member of a cluster rejoins and receives the data from the other nodes, but a single node has \

@@ -9,11 +9,13 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use crate::download::Download;
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
+use crate::one_cluster::Home;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::transport::{Ask, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
@@ -37,6 +39,8 @@ pub(crate) struct Inner {
     pub endpoints: Vec<String>,
     /// The route of the last successful write. It may be outdated, which shows when it is used.
     pub route: Mutex<Option<Route>>,
+    /// `None` until the endpoints have been compared, and always if there is only one.
+    pub home: Mutex<Option<Home>>,
     /// A leader that other nodes name, but that this client cannot reach.
     pub out_of_reach: Mutex<Option<String>>,
     /// The index of the endpoint that answered the last read.
@@ -110,6 +114,7 @@ impl Client {
             transport,
             endpoints,
             route: Mutex::default(),
+            home: Mutex::default(),
             out_of_reach: Mutex::default(),
             reader: AtomicUsize::new(0),
             listed: Mutex::default(),
@@ -153,9 +158,10 @@ impl Client {
     /// Sends a request with any method. Tries another node only if a node accepts no connection.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
         let ask = Ask::json(method, path, body);
+        self.check_endpoints().await?;
         let mut unreachable = Vec::new();
         for endpoint in &self.inner.endpoints {
-            match self.inner.transport.send(endpoint, &ask, CALL_TIMEOUT).await {
+            match self.send(endpoint, &ask, CALL_TIMEOUT).await {
                 Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
@@ -181,9 +187,10 @@ impl Client {
 
     /// Starts to receive a long reply, such as a backup, in parts.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
+        self.check_endpoints().await?;
         let (mut unreachable, mut refusal) = (Vec::new(), None);
         for endpoint in &self.inner.endpoints {
-            let response = match self.inner.transport.begin(endpoint, &Ask::get(path)).await {
+            let response = match self.begin(endpoint, &Ask::get(path)).await {
                 Ok(response) => response,
                 Err(error) => {
                     unreachable.push(error.why(endpoint));
@@ -242,6 +249,27 @@ impl Client {
         let response = self.ask(endpoint, "/readyz").await?;
         let words = String::from_utf8_lossy(response.body()).trim().to_owned();
         Ok(if response.status().is_success() { Ok(words) } else { Err(words) })
+    }
+
+    /// Sends a request to a node of this client's cluster, and reads the whole reply within `limit`.
+    pub(crate) async fn send(
+        &self,
+        node: &str,
+        ask: &Ask,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, SendError> {
+        self.within_cluster(
+            node,
+            ask,
+            |ask| async move { self.inner.transport.send(node, &ask, limit).await },
+        )
+        .await
+    }
+
+    /// Like [`Client::send`], but returns when the reply begins.
+    pub(crate) async fn begin(&self, node: &str, ask: &Ask) -> Result<Response<Incoming>, SendError> {
+        self.within_cluster(node, ask, |ask| async move { self.inner.transport.begin(node, &ask).await })
+            .await
     }
 
     pub(crate) async fn ask(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
 
 use crate::client::lock;
+use crate::one_cluster::ANOTHER_CLUSTER;
 use crate::{Client, Error, NodeStatus, parse_endpoint};
 
 /// The target of a write.
@@ -41,6 +42,7 @@ impl Client {
     /// does, uses what the other nodes know. An outdated answer does no harm: that node refuses the write, or
     /// names the new leader.
     pub(crate) async fn find_leader(&self) -> Result<Route, Error> {
+        self.check_endpoints().await?;
         let mut asked = JoinSet::new();
         for endpoint in self.inner.endpoints.clone() {
             let client = self.clone();
@@ -52,7 +54,12 @@ impl Client {
         let mut answers = Vec::with_capacity(self.inner.endpoints.len());
         while let Some(answer) = asked.join_next().await {
             // A task can only be lost while the runtime shuts down.
-            let Ok((url, answer)) = answer else { continue };
+            let Ok((url, mut answer)) = answer else { continue };
+            if let Ok(status) = &answer
+                && !self.accepts(status.cluster_id.as_deref()).await
+            {
+                answer = Err(Error::Unreachable { why: format!("{url}: {ANOTHER_CLUSTER}") });
+            }
             if let Ok(status) = &answer {
                 self.inner.remembers_writes.store(status.node.idempotency_keys, Ordering::Relaxed);
                 self.inner.accepts_keys.store(status.accepts_keys(), Ordering::Relaxed);

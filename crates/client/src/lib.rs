@@ -14,6 +14,7 @@ mod key;
 mod kv;
 mod leader;
 mod lease;
+mod one_cluster;
 mod options;
 mod real_time;
 mod reply;

@@ -322,7 +322,7 @@ pub(crate) fn written(response: &Response<Bytes>) -> Result<Written, Error> {
 }
 
 /// The header that names a cluster. A node refuses a request that names another one than its own.
-const CLUSTER: &str = "x-bellwether-cluster";
+pub(crate) const CLUSTER: &str = "x-bellwether-cluster";
 
 /// The cluster to which a revision belongs. It is unknown before the first reply, and with older nodes.
 #[derive(Clone, Debug, Default)]

@@ -140,6 +140,7 @@ impl Client {
     /// Sends a write until it succeeds, fails finally, or the deadline passes. `None` means that the subject
     /// of the write, such as the key, does not exist.
     pub(crate) async fn write(&self, write: Write) -> Result<Option<Response<Bytes>>, Error> {
+        self.check_endpoints().await?;
         let mut deadline = Deadline::at(write.wait_until.unwrap_or_else(Instant::now) + write.timeout);
         let mut key = None;
         // The reason for which an earlier attempt may have taken effect. From then on, a refusal no longer
@@ -198,7 +199,7 @@ impl Client {
     }
 
     async fn attempt(&self, route: &Route, ask: &Ask, limit: Duration) -> Attempt {
-        let response = match self.inner.transport.send(&route.node, ask, limit + ANSWER_GRACE).await {
+        let response = match self.send(&route.node, ask, limit + ANSWER_GRACE).await {
             Ok(response) => response,
             Err(error) => {
                 self.remember(None);
@@ -231,6 +232,7 @@ impl Client {
     /// Reads from any node, until the deadline passes. `None` means that the subject of the read, such as the
     /// key, does not exist.
     pub(crate) async fn read(&self, read: Read) -> Result<Option<Response<Bytes>>, Error> {
+        self.check_endpoints().await?;
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
         let mut last: Option<Error> = None;
         loop {
@@ -263,7 +265,7 @@ impl Client {
             let node = &self.inner.endpoints[index];
             let target = target.with_time("timeout", share);
             let ask = Ask { headers: read.headers.clone(), ..Ask::get(target.as_str()) };
-            match self.inner.transport.send(node, &ask, share + wait).await {
+            match self.send(node, &ask, share + wait).await {
                 Err(error) => failures.unanswered(node, error),
                 Ok(response) => match reply::meaning(&response, false) {
                     Meaning::Done => {

@@ -48,6 +48,7 @@ impl SendError {
 }
 
 /// A request without the address of a node.
+#[derive(Clone)]
 pub(crate) struct Ask {
     pub method: Method,
     /// The path and the query.

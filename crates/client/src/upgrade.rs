@@ -35,6 +35,8 @@ pub(crate) struct WholeStatus {
     pub node: NodeStatus,
     #[serde(default)]
     pub log_format: Option<LogFormat>,
+    #[serde(default)]
+    pub cluster_id: Option<String>,
     #[serde(flatten)]
     pub leader_reason: Option<LeaderReason>,
 }

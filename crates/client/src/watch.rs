@@ -200,6 +200,7 @@ impl Watch {
     }
 
     async fn open(&mut self) -> Result<Result<Stream, Again>, Error> {
+        self.client.check_endpoints().await?;
         let endpoints = &self.client.inner.endpoints;
         let node = &endpoints[self.node % endpoints.len()];
         let target = Target::new("/v1/watch").with_range(&self.range).with("since", self.revision);
@@ -207,7 +208,7 @@ impl Watch {
         // A cluster that was put back from a copy of its files has the same id, but lacks that revision.
         headers.extend(self.is_seen.then(|| ("last-event-id", self.revision.to_string())));
         let ask = Ask { headers, ..Ask::get(target.as_str()) };
-        let begun = timeout(BEGIN_TIMEOUT, self.client.inner.transport.begin(node, &ask));
+        let begun = timeout(BEGIN_TIMEOUT, self.client.begin(node, &ask));
         let response = match begun.await.unwrap_or(Err(SendError::Late)) {
             Ok(response) => response,
             Err(error @ SendError::NotSent(_)) => {

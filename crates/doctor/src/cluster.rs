@@ -14,7 +14,7 @@ pub struct Cluster<'a> {
     pub survey: &'a Survey,
     /// The nodes that have reported, each once.
     pub nodes: Vec<&'a Facts>,
-    /// Nodes of another cluster than that of the first answer.
+    /// Nodes of another cluster than that of the first ready node.
     pub strangers: Vec<&'a Facts>,
     pub leader: Option<&'a Facts>,
     pub members: &'a [Member],
@@ -28,7 +28,9 @@ pub fn measured(latency: Option<Latency>) -> Option<f64> {
 
 impl<'a> Cluster<'a> {
     pub fn of(survey: &'a Survey, flags: &'a [String]) -> Self {
-        let id = survey.facts.iter().find_map(|facts| facts.cluster_id.as_ref());
+        // A node that serves nobody must not stand for the cluster.
+        let serving = survey.facts.iter().filter(|facts| facts.not_ready.is_none());
+        let id = serving.chain(&survey.facts).find_map(|facts| facts.cluster_id.as_ref());
         let (mut nodes, strangers): (Vec<_>, _) = survey
             .facts
             .iter()
@@ -173,6 +175,20 @@ impl<'a> Cluster<'a> {
 
     pub fn backup_age_seconds(&self) -> Option<u64> {
         self.nodes.iter().filter_map(|facts| facts.backup_age_seconds).min()
+    }
+
+    /// Like [`Cluster::command`], with these endpoints instead of the client's.
+    pub fn command_at(&self, command: &str, urls: &[&str]) -> String {
+        let mut flags = self.flags.to_vec();
+        if let Some(at) = flags.iter().position(|flag| flag == "--endpoint") {
+            flags.drain(at..flags.len().min(at + 2));
+        }
+        let flags = flags.iter().map(|flag| format!(" {}", words::quoted(flag)));
+        format!(
+            "bellwether {command} --endpoint {}{}",
+            words::quoted(&urls.join(",")),
+            flags.collect::<String>()
+        )
     }
 
     /// A `bellwether` command for this cluster.

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::conflict::Conflict;
+
 /// The answers of all nodes that a client has asked.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -42,6 +44,10 @@ pub struct Facts {
     pub warning: Option<String>,
     /// This node's data differs from that of the other members.
     pub in_alarm: bool,
+    /// Nodes that are configured as one cluster with this node have another history.
+    pub conflict: Option<Conflict>,
+    /// Variables of this node's environment that look like settings, but lack the prefix and have no effect.
+    pub ignored_variables: Vec<String>,
     /// This node has replaced a damaged table, and its directory still has that file.
     pub has_repaired_table: bool,
     /// The alarms that were raised through etcd's API: `NOSPACE` or `CORRUPT`.

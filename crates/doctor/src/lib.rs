@@ -14,6 +14,7 @@
 //! - `words` formats numbers and names.
 
 mod cluster;
+mod conflict;
 mod facts;
 mod report;
 mod rules;
@@ -24,6 +25,7 @@ mod words;
 use std::cmp::Reverse;
 
 use cluster::Cluster;
+pub use conflict::{Conflict, Side, SideNode};
 pub use facts::{
     Attempt, Certificate, Client, Episodes, Facts, Latency, Member, Probe, Refusal, Survey, Unanswered,
 };
@@ -69,11 +71,20 @@ pub fn findings_of(facts: Facts) -> Vec<Finding> {
 
 fn refuses_writes(cluster: &Cluster<'_>, findings: &[Finding]) -> bool {
     !cluster.has_quorum()
+        || rules::conflict::reported(cluster).is_some_and(|it| it.sides.iter().all(|side| !side.is_serving))
         || cluster.leader.is_some_and(|leader| leader.lacks_room)
         || findings.iter().any(|finding| matches!(finding.cause, Cause::Alarm | Cause::WritesFail))
 }
 
 fn summary(cluster: &Cluster<'_>) -> String {
+    if let Some(conflict) = rules::conflict::reported(cluster) {
+        let serving: Vec<String> =
+            conflict.sides.iter().filter(|side| side.is_serving).map(Side::names).collect();
+        return match serving.is_empty() {
+            true => "No node serves clients until one history is chosen.".to_owned(),
+            false => format!("Clients are served by {}.", serving.join(", and separately by ")),
+        };
+    }
     let Some(tolerated) = cluster.failures_tolerated() else {
         return "No member has reported facts about its cluster.".to_owned();
     };

@@ -36,7 +36,7 @@ pub struct Finding {
     pub title: String,
     pub evidence: String,
     pub advice: String,
-    /// The next command for a POSIX shell. It changes no key and no member.
+    /// The next command for a POSIX shell. It changes no key and no member without asking first.
     pub command: String,
 }
 
@@ -54,6 +54,7 @@ pub enum Severity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
+    Conflict,
     HungDisk,
     Alarm,
     WrongSecret,

@@ -145,7 +145,7 @@ pub fn only_probes() -> Response<Body> {
 
 /// The reply to a client's request at an address for members.
 pub fn only_members() -> Response<Body> {
-    let hint = "this address is for members; clients use the URLs in ADVERTISE_CLIENT_URLS";
+    let hint = "this address is for members; clients use the URLs in BELLWETHER_ADVERTISE_CLIENT_URLS";
     ApiError::not_found().with_hint(hint).into_response(false, false)
 }
 

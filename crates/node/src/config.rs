@@ -2,8 +2,8 @@
 //!
 //! [`Settings`] is what users write, in flags, environment variables or a file. [`WrittenSettings`] collects
 //! it from these sources. [`Settings::validate`] turns it into a [`Config`], whose values are all usable, or
-//! reports what to fix. The rest of the crate sees only [`Config`]. Messages name a setting in capitals, such
-//! as `HEARTBEAT_MS`, in whatever form the user wrote it. `docs/reference/configuration.md` is generated from
+//! reports what to fix. The rest of the crate sees only [`Config`]. Messages name a setting in the form in which
+//! the user wrote it, and otherwise as a variable that works when it is pasted. `docs/reference/configuration.md` is generated from
 //! [`Settings`] (see `cli::docs`).
 
 mod listen;
@@ -157,6 +157,8 @@ pub struct Config {
     pub newest_format: u32,
     /// The newest format that a member reads, as long as the member has not reported one.
     pub silent_format: u32,
+    /// Variables of the process that have the name of a setting, but lack the prefix and have no effect.
+    pub ignored_variables: Vec<String>,
     /// The control socket of the `up` that runs this node.
     pub supervisor: Option<PathBuf>,
 }
@@ -170,6 +172,11 @@ impl Config {
     /// Whether this node may become a member under a name that the cluster does not know yet.
     pub(crate) fn may_be_new(&self) -> bool {
         self.joins || self.pod.is_some()
+    }
+
+    /// Whether `PORT` accepts connections only from this machine.
+    pub(crate) fn listens_on_loopback(&self) -> bool {
+        self.listen.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
     /// The URL of a node, in the form that all members use, and clients, too, unless they have their own.

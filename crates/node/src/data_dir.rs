@@ -37,16 +37,16 @@ const LOG: &str = "log";
 const TABLE: &str = "state.redb";
 
 /// One kind of file.
-struct FileKind {
-    path: &'static str,
+struct FileKind<'a> {
+    path: &'a str,
     /// The name under which the next version of the file is written.
-    next: &'static str,
+    next: &'a str,
     magic: [u8; MAGIC_BYTES],
 }
 
-const IDENTITY: FileKind = FileKind { path: "identity", next: "identity.next", magic: *b"BWIDENT\n" };
-const PEERS: FileKind = FileKind { path: "peers", next: "peers.next", magic: *b"BWPEERS\n" };
-const ADDRESSES: FileKind = FileKind { path: "addresses", next: "addresses.next", magic: *b"BWADDRS\n" };
+const IDENTITY: FileKind<'_> = FileKind { path: "identity", next: "identity.next", magic: *b"BWIDENT\n" };
+const PEERS: FileKind<'_> = FileKind { path: "peers", next: "peers.next", magic: *b"BWPEERS\n" };
+const ADDRESSES: FileKind<'_> = FileKind { path: "addresses", next: "addresses.next", magic: *b"BWADDRS\n" };
 
 /// Whether this directory has the identity, the table or the log of a node.
 pub fn has_node(dir: &Path) -> bool {
@@ -80,8 +80,12 @@ pub fn load_identity(disk: &dyn Disk) -> io::Result<Option<Identity>> {
 
 /// The identity is durable when this function returns.
 pub fn store_identity(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
+    store(disk, &IDENTITY, &with_format(identity))
+}
+
+fn with_format(identity: &Identity) -> Identity {
     let format = if identity.refusal.is_empty() { FORMAT } else { REFUSED_FORMAT };
-    store(disk, &IDENTITY, &Identity { format, ..identity.clone() })
+    Identity { format, ..identity.clone() }
 }
 
 /// Returns `None` if no peer was ever recorded.
@@ -104,7 +108,7 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
     store(disk, &ADDRESSES, &Addresses { format: FORMAT, ..addresses.clone() })
 }
 
-/// Removes the log and the table. The caller must have proof that they hold no data (`membership/directory.rs`).
+/// Removes the log and the table. The caller must have proof that they hold no data (`membership/directory`).
 /// Files of others stay.
 pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
     let in_log = disk.list(LOG)?;
@@ -121,15 +125,28 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
     disk.sync_dir("")
 }
 
-/// Moves the files of a node into the subdirectory `place`. The identity goes last, so that the next start finishes
-/// what a crash has interrupted.
-pub fn move_into(disk: &dyn Disk, place: &str) -> io::Result<()> {
+/// The files of a member, without its identity.
+fn member_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let is_state = |name: &String| {
         name.starts_with("state.")
             || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&&name[..])
     };
-    let in_log = disk.list(LOG)?.into_iter().map(|name| format!("{LOG}/{name}"));
-    let files: Vec<String> = disk.list("")?.into_iter().filter(is_state).chain(in_log).collect();
+    let in_log = disk.list(LOG)?.into_iter().filter(|name| bellwether_wal::is_own_file(name));
+    let in_log = in_log.map(|name| format!("{LOG}/{name}"));
+    Ok(disk.list("")?.into_iter().filter(is_state).chain(in_log).collect())
+}
+
+/// Deletes the files of a member, except its identity. The caller must have proof that they hold no data.
+pub fn forget_member(disk: &dyn Disk) -> io::Result<()> {
+    forget_log_and_store(disk)?;
+    member_files(disk)?.iter().try_for_each(|file| disk.remove(file))?;
+    disk.sync_dir("")
+}
+
+/// Moves the files of a member into the subdirectory `place`, and gives that this identity. The identity of the
+/// directory itself stays, so that the next start can finish what a crash has interrupted.
+pub fn move_into(disk: &dyn Disk, place: &str, identity: &Identity) -> io::Result<()> {
+    let files = member_files(disk)?;
 
     // A disk makes directories only for a new file.
     let placeholder = format!("{place}/{LOG}/new");
@@ -137,14 +154,23 @@ pub fn move_into(disk: &dyn Disk, place: &str) -> io::Result<()> {
     files.iter().try_for_each(|file| disk.rename(file, &format!("{place}/{file}")))?;
     [&format!("{place}/{LOG}"), place, LOG, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
 
-    disk.rename(IDENTITY.path, &format!("{place}/{}", IDENTITY.path))?;
-    disk.sync_dir(place).and_then(|()| disk.sync_dir(""))
+    let path = format!("{place}/{}", IDENTITY.path);
+    let next = format!("{place}/{}", IDENTITY.next);
+    store(disk, &FileKind { path: &path, next: &next, ..IDENTITY }, &with_format(identity))?;
+    disk.sync_dir(place)
+}
+
+/// The name of the node that has used this directory. `None` if there is none, or if its identity cannot be read.
+#[allow(clippy::disallowed_methods, reason = "the name is needed before the node has a disk")]
+pub fn name_in(dir: &Path) -> Option<String> {
+    let bytes = std::fs::read(dir.join(IDENTITY.path)).ok()?;
+    Some(Identity::decode(check(&IDENTITY, &bytes).ok()?).ok()?.name)
 }
 
 /// `format` returns the format of a message, which must not be newer than [`FORMAT`].
 fn load<M: Message + Default>(
     disk: &dyn Disk,
-    kind: &FileKind,
+    kind: &FileKind<'_>,
     format: impl Fn(&M) -> u32,
 ) -> io::Result<Option<M>> {
     let file = match disk.open(kind.path, false) {
@@ -159,7 +185,7 @@ fn load<M: Message + Default>(
 }
 
 /// Checks the header and returns the bytes of the message behind it.
-fn check<'a>(kind: &FileKind, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
+fn check<'a>(kind: &FileKind<'_>, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
     let Some((header, body)) = bytes.split_at_checked(HEADER_BYTES) else {
         return Err(damaged(kind, "it ends inside its header"));
     };
@@ -184,7 +210,7 @@ fn checksum(header: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(header), body)
 }
 
-fn store(disk: &dyn Disk, kind: &FileKind, message: &impl Message) -> io::Result<()> {
+fn store(disk: &dyn Disk, kind: &FileKind<'_>, message: &impl Message) -> io::Result<()> {
     let body = message.encode_to_vec();
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&kind.magic);
@@ -207,7 +233,7 @@ fn store(disk: &dyn Disk, kind: &FileKind, message: &impl Message) -> io::Result
     disk.sync_dir("")
 }
 
-fn refuse_newer(kind: &FileKind, format: u32) -> io::Result<()> {
+fn refuse_newer(kind: &FileKind<'_>, format: u32) -> io::Result<()> {
     if format <= FORMAT {
         return Ok(());
     }
@@ -221,7 +247,7 @@ fn refuse_newer(kind: &FileKind, format: u32) -> io::Result<()> {
     ))
 }
 
-fn damaged(kind: &FileKind, why: &str) -> io::Error {
+fn damaged(kind: &FileKind<'_>, why: &str) -> io::Error {
     bellwether_base::error::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
 }
 

@@ -103,7 +103,7 @@ impl Leases {
     /// Returns true if there may be more to do at once.
     async fn do_duty(&self) -> bool {
         let (leads, clock_ms) = self.clock.look();
-        if !leads || self.health.is_draining() || self.health.is_in_alarm() {
+        if !leads || self.health.is_draining() || self.health.is_in_alarm() || !self.health.is_open() {
             return false;
         }
         let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);

@@ -40,7 +40,7 @@ mod relay;
 mod requests;
 mod retry;
 pub mod session;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod vitals;
 mod writes;
@@ -68,7 +68,8 @@ use self::maintenance::directory_check::DirectoryCheck;
 use self::maintenance::last_backup::LastBackup;
 use self::maintenance::leaderless::Leaderless;
 use self::membership::bootstrap::run::Bootstrap;
-use self::membership::hello::LocalNode;
+use self::membership::discovery::hello::LocalNode;
+use self::membership::guard::Guard;
 use self::peers::{PeerService, Running};
 use self::reads::Reads;
 use self::relay::Relay;
@@ -79,12 +80,12 @@ use bellwether_raft::network::faults::Faults;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
-pub use self::data_dir::has_node;
+pub use self::data_dir::{has_node, name_in};
 pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
 pub use self::membership::changes::MemberStatus;
-pub use self::membership::restore::found_with;
-pub use self::membership::survivors::Survivor;
+pub use self::membership::directory::restore::{REVISIONS_AHEAD, found_with};
+pub use self::membership::directory::survivors::Survivor;
 pub use self::membership::takeover;
 pub use self::peers::still_opening;
 pub use self::relay::{RelayError, RelayHandler, RelayedBody};
@@ -122,6 +123,7 @@ struct Shared {
     backups: session::Backups,
     requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,
+    guard: Arc<Guard>,
     /// Empty until this node is a member of a cluster.
     running: Arc<OnceLock<Arc<Running>>>,
     started: Instant,
@@ -159,10 +161,11 @@ impl Node {
         &self,
         relayed: Option<RelayHandler>,
     ) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
-        let Shared { local, running, world, .. } = &*self.shared;
+        let Shared { local, guard, running, world, .. } = &*self.shared;
         let relayed = relayed.map(|handler| (handler, world.threads.clone()));
         BoxCloneSyncService::new(
-            PeerService { local: local.clone(), running: running.clone(), relayed }.server(),
+            PeerService { local: local.clone(), guard: guard.clone(), running: running.clone(), relayed }
+                .server(),
         )
     }
 }

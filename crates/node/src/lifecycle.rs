@@ -22,10 +22,12 @@ use super::maintenance::directory_check::DirectoryCheck;
 use super::maintenance::last_backup::LastBackup;
 use super::maintenance::scrub;
 use super::membership::bootstrap::run::Bootstrap;
+use super::membership::directory::departure;
+use super::membership::directory::identity::Identity;
+use super::membership::directory::repair::repair_table;
 use super::membership::directory::{Directory, NeedsRepair, State};
-use super::membership::hello::LocalNode;
-use super::membership::identity::Identity;
-use super::membership::repair::repair_table;
+use super::membership::discovery::hello::LocalNode;
+use super::membership::guard::{Guard, evidence};
 use super::membership::takeover;
 use super::reads::Reads;
 use super::requests::Requests;
@@ -87,6 +89,9 @@ fn start_storage(
     // A killed process may have renamed the table without a sync.
     disk.sync_dir("")?;
     identity.table_index = Some(table_index(&store));
+    if let Some(restore) = identity.restore.filter(|it| it.revision == 0 && identity.founders().is_some()) {
+        identity.restore = Some(evidence::restore_point(&store, restore.digest));
+    }
     identity.count_start(disk.as_ref())?;
     Ok((identity, log, store))
 }
@@ -140,6 +145,7 @@ impl Node {
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
         let config = Arc::new(config);
         let local = Arc::new(LocalNode::new(config.clone(), &world, identity));
+        let guard = Arc::new(Guard::new(local.clone(), log.clone(), store.clone(), health.clone())?);
         let shared = Shared {
             faults,
             watching,
@@ -155,7 +161,13 @@ impl Node {
             requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,
             jumping_clock,
-            bootstrap: Bootstrap { local: local.clone(), log: log.clone(), health: health.clone() },
+            bootstrap: Bootstrap {
+                guard: guard.clone(),
+                local: local.clone(),
+                log: log.clone(),
+                health: health.clone(),
+            },
+            guard,
             local,
             health,
             config,
@@ -170,7 +182,7 @@ impl Node {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Like [`Node::open`], away from this thread. If only the table is damaged, another member's replaces it first.
+    /// Like [`Node::open`], away from this thread. A member that has left its cluster is set aside first, and if only the table is damaged, another member's replaces it first.
     /// The future is boxed for the same reason as that of [`Node::run`].
     pub fn open_or_repair(
         config: Config,
@@ -178,6 +190,9 @@ impl Node {
         metrics: Arc<Metrics>,
     ) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
+            let departed = departure::complete(&config, &world).await;
+            departed.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+
             let open = || {
                 let (config, of_node, metrics) = (config.clone(), world.clone(), metrics.clone());
                 world.workers.run_blocking(move || Self::open(config, of_node, metrics))
@@ -217,7 +232,8 @@ impl Node {
                 exit = as_member => exit,
             };
 
-            let gave_up_founding = matches!(exit, Exit::StartAfresh);
+            let has_cluster = self.shared.local.identity.lock().begun().is_some();
+            let gave_up_founding = matches!(exit, Exit::StartAfresh) && !has_cluster;
             let exit = self.exit_for_storage().unwrap_or(exit);
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
@@ -317,6 +333,10 @@ impl Node {
         if let Err(error) = self.shared.store.checkpoint().await {
             tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
         }
+        let boots = self.shared.guard.boots.clone();
+        if let Err(error) = self.shared.local.small_files.write(move || boots.save()).await {
+            tracing::warn!(%error, "cannot record how far the other members have come");
+        }
         let store = &self.shared.store;
         if self.shared.health.is_draining()
             && let Err(error) = self.shared.local.change_identity(|identity| {
@@ -342,7 +362,8 @@ impl Node {
     async fn watch(&self, consensus: &Consensus) -> Exit {
         tokio::select! { biased;
             why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
-            exit = self.shared.bootstrap.watch_over(consensus) => exit,
+            exit = self.shared.guard.watch(consensus) => exit,
+            exit = self.shared.bootstrap.until_abandoned(consensus) => exit,
             why = failure_of(&self.shared.health, consensus) => Exit::Failed(why),
         }
     }

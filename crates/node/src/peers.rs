@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,12 +13,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::leader_transfer::LeaderTransfer;
 use crate::maintenance::state_check::StateComparer;
-use crate::membership::addresses::SenderPlace;
+use crate::membership::boots::BootRecord;
+use crate::membership::boots::register::Registration;
 use crate::membership::changes::Members;
-use crate::membership::hello::{LocalNode, log_id};
-use crate::membership::join;
-use crate::membership::register::Registration;
-use crate::membership::runs::LastRun;
+use crate::membership::changes::join;
+use crate::membership::discovery::addresses::SenderPlace;
+use crate::membership::discovery::hello::{LocalNode, log_id};
+use crate::membership::guard::Guard;
 use crate::reads::{ClusterReads, ReadIndex};
 use crate::relay::{self, RelayHandler};
 use crate::writes::Writes;
@@ -42,6 +44,9 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The refusal of a node that has started on an empty directory.
 pub const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
 
+/// The refusal of a member that is fenced, or has not started its engine yet.
+const NOT_IN_CONSENSUS: &str = "this node takes no part in consensus now";
+
 /// The reply to all messages of members until the node has read its data.
 pub fn still_opening() -> Status {
     refusal(RefusalKind::NotReady, "this node still reads its data")
@@ -60,6 +65,7 @@ pub struct Running {
 
 pub struct PeerService {
     pub local: Arc<LocalNode>,
+    pub guard: Arc<Guard>,
     /// Empty until this node is a member of a cluster.
     pub running: Arc<OnceLock<Arc<Running>>>,
     pub relayed: Option<(RelayHandler, Threads)>,
@@ -73,6 +79,8 @@ struct Admitted {
     from: MemberId,
     /// What spoils messages between here and the sender, if anything can.
     link: Option<Arc<Link>>,
+    /// The last entry that the sender has reported as applied.
+    applied: Arc<AtomicU64>,
 }
 
 impl Admitted {
@@ -145,9 +153,11 @@ impl PeerService {
 
     /// Lets a message in, if its run is no copy, and once its sender has written down that this node has started.
     async fn admit(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
-        let (admitted, last) = self.identify(sender, header)?;
-        let url = last.url.clone();
-        admitted.running.registration.admit_run(admitted.from, last).await?;
+        let (mut admitted, boot) = self.identify(sender, header)?;
+        let url = boot.url.clone();
+        let run = boot.run;
+        admitted.running.registration.admit_boot(admitted.from, boot).await?;
+        admitted.applied = self.guard.boots.applied_by(admitted.from, run);
 
         let place = SenderPlace { url, ip: sender.ip };
         let (registration, from) = (admitted.running.registration.clone(), admitted.from);
@@ -160,10 +170,20 @@ impl PeerService {
 
     /// Checks that a message comes from this cluster, and is meant for this member. Also returns the sender's run,
     /// which is not judged yet.
-    fn identify(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<(Admitted, LastRun), Status> {
+    fn identify(
+        &self,
+        sender: &Sender,
+        header: Option<&pb::Header>,
+    ) -> Result<(Admitted, BootRecord), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
-        let running = self.running.get();
-        let running = running.ok_or_else(|| refusal(RefusalKind::NotReady, NO_CLUSTER_YET))?;
+        self.note_if_stranger(sender, header);
+        let Some(running) = self.running.get() else {
+            let is_member = self.local.identity.lock().begun().is_some();
+            return Err(refusal(
+                RefusalKind::NotReady,
+                if is_member { NOT_IN_CONSENSUS } else { NO_CLUSTER_YET },
+            ));
+        };
         let (name, consensus) = (&self.local.config.name, &running.consensus);
         let (own_cluster, me) = (consensus.options().cluster, consensus.me());
         let (cluster, to) = (ClusterId(header.cluster), MemberId(header.to));
@@ -185,7 +205,21 @@ impl PeerService {
             sender.may_speak_as(member, &view.members)?;
         }
         let link = consensus.peer(from).and_then(|peer| peer.link().cloned());
-        Ok((Admitted { running: running.clone(), from, link }, LastRun::of_sender(header)))
+        Ok((
+            Admitted { running: running.clone(), from, link, applied: Arc::default() },
+            BootRecord::of_sender(header),
+        ))
+    }
+
+    /// A call from another cluster, or from a member that this node does not know, is evidence for the guard.
+    fn note_if_stranger(&self, sender: &Sender, header: &pb::Header) {
+        let consensus = self.running.get().map(|running| &running.consensus);
+        let is_member = consensus.is_some_and(|it| {
+            it.options().cluster.0 == header.cluster && it.peer(MemberId(header.from)).is_some()
+        });
+        if !is_member {
+            self.guard.note_stranger(header, sender.ip);
+        }
     }
 }
 
@@ -194,7 +228,7 @@ async fn first_message<T>(messages: &mut Streaming<T>) -> Result<Option<T>, Stat
     first.map_err(|_| Status::deadline_exceeded("a stream without a message"))?
 }
 
-/// Judges what peers refuse: a node that runs on a copied directory must stop.
+/// Passes on or logs what peers refuse.
 pub async fn watch_refusals(
     registration: Arc<Registration>,
     mut refusals: mpsc::UnboundedReceiver<PeerRefusal>,
@@ -203,7 +237,7 @@ pub async fn watch_refusals(
     while let Some(refusal) = refusals.recv().await {
         match refusal.kind {
             RefusalKind::CopiedDirectory | RefusalKind::TooOld => {
-                registration.note_refusal(refusal.kind, &refusal.why)
+                registration.note_refusal(refusal.peer, refusal.kind, &refusal.why)
             }
             // It has just started, or is stopping: no news for anybody.
             RefusalKind::NotReady => tracing::debug!(peer = %refusal.peer, "peer refused: {}", refusal.why),
@@ -228,13 +262,17 @@ async fn handle_question(admitted: Arc<Admitted>, question: pb::Question) -> Opt
     }
     let answer = match question.question {
         Some(Question::Ping(ping)) => {
+            admitted.applied.fetch_max(ping.applied, Ordering::Relaxed);
             running.consensus.note_ping(admitted.from, ping);
             Answer::Pong(pb::Done {})
         }
-        Some(Question::Heartbeat(message)) => match running.consensus.server().heartbeat(message).await {
-            Ok(reply) => Answer::Heartbeat(reply),
-            Err(status) => Answer::Failed(status.message().to_owned()),
-        },
+        Some(Question::Heartbeat(message)) => {
+            admitted.applied.fetch_max(message.applied, Ordering::Relaxed);
+            match running.consensus.server().heartbeat(message).await {
+                Ok(reply) => Answer::Heartbeat(reply),
+                Err(status) => Answer::Failed(status.message().to_owned()),
+            }
+        }
         Some(Question::ReadIndex(question)) => Answer::ReadIndex(read_index(&admitted, question).await),
         Some(Question::Forward(writes)) => Answer::Forward(running.writes.submit_forwarded(writes).await),
         None => Answer::Failed("the request is unknown to this version".to_owned()),
@@ -257,8 +295,11 @@ async fn read_index(admitted: &Admitted, question: pb::ReadIndexRequest) -> pb::
 }
 
 impl Peer for PeerService {
-    async fn hello(&self, _request: Request<pb::HelloRequest>) -> Reply<pb::HelloReply> {
-        Ok(Response::new(self.local.hello_reply(self.running.get().map(|running| &running.consensus))))
+    async fn hello(&self, request: Request<pb::HelloRequest>) -> Reply<pb::HelloReply> {
+        if let Some(header) = &request.get_ref().header {
+            self.note_if_stranger(&Sender::of(&request), header);
+        }
+        Ok(Response::new(self.guard.hello_reply(self.running.get().map(|running| &running.consensus))))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Reply<pb::JoinReply> {
@@ -275,7 +316,7 @@ impl Peer for PeerService {
     async fn check_start(&self, request: Request<pb::RegisterRequest>) -> Reply<pb::Done> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let (Admitted { running, from, .. }, last) = self.identify(&sender, message.header.as_ref())?;
-        running.registration.judge_start(from, &last, &message).await?;
+        running.registration.check_peer_start(from, &last, &message).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -292,8 +333,10 @@ impl Peer for PeerService {
         let Some(first) = first_message(&mut messages).await? else {
             return Ok(Response::new(Box::pin(futures::stream::empty())));
         };
-        let Admitted { running, link, .. } = self.admit(&sender, first.header.as_ref()).await?;
-        let messages = futures::stream::iter([Ok(first)]).chain(messages);
+        let Admitted { running, link, applied, .. } = self.admit(&sender, first.header.as_ref()).await?;
+        let messages = futures::stream::iter([Ok(first)]).chain(messages).inspect(move |message| {
+            applied.fetch_max(message.as_ref().map_or(0, |message| message.applied), Ordering::Relaxed);
+        });
         let messages = through(link.clone(), |link| &link.receive, Lane::Bulk, Box::pin(messages));
         let replies = running.consensus.server().append(messages);
         Ok(Response::new(Box::pin(through(link, |link| &link.send, Lane::Control, Box::pin(replies)))))

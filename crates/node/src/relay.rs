@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use crate::membership::hello::LocalNode;
+use crate::membership::discovery::hello::LocalNode;
 use bellwether_base::env::Threads;
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;

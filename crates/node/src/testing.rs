@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::config::Settings;
+use crate::config::{Config, Settings};
 use crate::{Caller, Node};
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::env::{Security, Threads, Workers, World, clock::SystemClock, net::RealNet};
@@ -17,21 +17,31 @@ struct Cli {
     settings: Settings,
 }
 
-/// Starts a cluster of one node and waits until the node leads. Everything runs in the caller's runtime.
-pub async fn leading_node() -> Node {
+pub(crate) fn config() -> Config {
     // The disk is in memory, and the node preallocates a whole segment of its log there.
     let flags = ["--listen=127.0.0.1", "--port=1", "--lab", "--log-segment-bytes=1MiB"];
-    let settings = Cli::parse_from(["x"].into_iter().chain(flags)).settings;
-    let world = World {
+    Cli::parse_from(["x"].into_iter().chain(flags)).settings.validate().expect("valid")
+}
+
+pub(crate) fn world(disk: &FakeDisk) -> World {
+    World {
         net: Arc::new(RealNet),
-        disk: Arc::new(FakeDisk::new()),
+        disk: Arc::new(disk.boot()),
         etcd: None,
         clock: Arc::new(SystemClock),
         workers: Workers::Tasks { delay: || Duration::ZERO },
         threads: Threads::default(),
         security: Security::default(),
-    };
-    let node = Node::open(settings.validate().expect("valid"), world, Arc::default()).expect("opens");
+    }
+}
+
+/// Starts a cluster of one node and waits until the node leads. Everything runs in the caller's runtime.
+pub async fn leading_node() -> Node {
+    leading_node_on(&FakeDisk::new()).await
+}
+
+pub(crate) async fn leading_node_on(disk: &FakeDisk) -> Node {
+    let node = Node::open(config(), world(disk), Arc::default()).expect("opens");
     let running = node.clone();
     tokio::spawn(async move { running.run().await });
     while node.session(Caller::Anybody).leadership().role != Role::Leader {

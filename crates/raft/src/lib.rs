@@ -194,6 +194,7 @@ impl Consensus {
         );
         let machine =
             StateMachine::new(store.clone(), log.clone(), world.workers.clone(), options.newest_format);
+        pool.report_applied(machine.watch_applied());
         let network = NetworkFactory::new(pool.clone(), log.clone(), world.workers.clone());
         let log_store = LogStore::new(log.clone());
         let vote_ms = log_store.vote_ms();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::SnapshotPolicy;
 
 use bellwether_base::proto::peer::{Header, Run};
-use bellwether_base::types::{ClusterId, ElectionPolicy, MemberId, MemberName, Term};
+use bellwether_base::types::{ClusterId, ElectionPolicy, LogIndex, MemberId, MemberName, Term};
 
 use super::timing::Timing;
 
@@ -26,6 +26,8 @@ pub struct Options {
     /// The nonces of the runs before this one, oldest first, and the term in which this one began.
     pub ancestors: Vec<u64>,
     pub first_term: Term,
+    /// The index of the last log entry when this run began.
+    pub log_end: LogIndex,
     /// The address at which this node expects to be reachable.
     pub url: String,
     /// The addresses for clients, if they do not use `url`.
@@ -57,6 +59,7 @@ impl Options {
             run: Some(self.run),
             ancestors: self.ancestors.clone(),
             first_term: self.first_term,
+            log_end: Some(self.log_end),
             url: self.url.clone(),
             client_urls: self.client_urls.clone(),
         }

@@ -44,7 +44,7 @@ impl Consensus {
                 Some(kept_after) if Some(kept_after) > purged => self.purge(kept_after).await,
                 Some(_) => {
                     tracing::warn!(
-                        "the log exceeds LOG_MAX_BYTES, so it loses entries that a member needs after its snapshot. If that member never catches up, raise LOG_MAX_BYTES"
+                        "the log exceeds BELLWETHER_LOG_MAX_BYTES, so it loses entries that a member needs after its snapshot. If that member never catches up, raise BELLWETHER_LOG_MAX_BYTES"
                     );
                     self.purge(snapshot.index).await;
                 }

@@ -42,6 +42,7 @@ pub fn options() -> Options {
         run: pb::Run { starts: 1, nonce: 1 },
         ancestors: Vec::new(),
         first_term: 0,
+        log_end: 0,
         name: Member::default().name,
         timing: Timing {
             heartbeat: LONG / 10,

@@ -206,7 +206,7 @@ impl Timing {
         let enough = (self.round_trip * 2 + self.heartbeat * 4).as_millis().next_multiple_of(100);
         (self.lease() < self.round_trip + self.heartbeat).then(|| {
             format!(
-                "the round trip between members is {} ms, too long for an election timeout of {} ms: set ELECTION_TIMEOUT_MS={enough} on every node",
+                "the round trip between members is {} ms, too long for an election timeout of {} ms: set BELLWETHER_ELECTION_TIMEOUT_MS={enough} on every node",
                 self.round_trip.as_millis(),
                 self.election_timeout.as_millis(),
             )

@@ -83,7 +83,7 @@ fn fit_connections(config: &mut Config) {
     let spare = limit.saturating_sub(kept).max(MIN_CONNECTIONS);
     if spare < config.max_connections {
         tracing::warn!(
-            "MAX_CONNECTIONS is {spare} instead of {}: this process may open only {limit} files; raise that limit (ulimit -Hn, LimitNOFILE) or lower the setting",
+            "BELLWETHER_MAX_CONNECTIONS is {spare} instead of {}: this process may open only {limit} files; raise that limit (ulimit -Hn, LimitNOFILE) or lower the setting",
             config.max_connections
         );
         config.max_connections = spare;
@@ -162,7 +162,7 @@ impl Ports {
         let mut listeners = vec![BoundListener { listener, settings }];
         let Listeners { members, clients, probes, .. } = &config.listeners;
         for url in members {
-            let listener = listen(world, accepting, url, "LISTEN_PEER_URLS").await?;
+            let listener = listen(world, accepting, url, "BELLWETHER_LISTEN_PEER_URLS").await?;
             let settings = ListenerSettings { audience: Audience::Members, ..Default::default() };
             listeners.push(BoundListener { listener, settings });
         }
@@ -171,7 +171,7 @@ impl Ports {
             if clients[..index].iter().any(|other| other.address == url.address) {
                 continue;
             }
-            let listener = listen(world, accepting, url, "LISTEN_CLIENT_URLS").await?;
+            let listener = listen(world, accepting, url, "BELLWETHER_LISTEN_CLIENT_URLS").await?;
             let is_there = |uses_tls| clients.contains(&ListenUrl { uses_tls, ..url.clone() });
             let tls = match (is_there(true), is_there(false)) {
                 (true, true) => TlsMode::Both,
@@ -204,7 +204,7 @@ impl Ports {
         let mut probed = Vec::new();
         for url in probes {
             let serving = transport::serve(
-                vec![listen(world, accepting, url, "LISTEN_METRICS_URLS").await?.into()],
+                vec![listen(world, accepting, url, "BELLWETHER_LISTEN_METRICS_URLS").await?.into()],
                 Probes(services.clone()),
                 Limits::for_probes(),
                 // The node's metrics count only connections of clients and members.
@@ -279,7 +279,7 @@ fn introduce(config: &Config) {
         config.cluster_secret_file.is_some() || members.is_some_and(|members| members.trusted_ca.is_some());
     if !checks_members && address.is_ok_and(|address| !address.is_loopback()) {
         tracing::warn!(
-            "Everyone who can reach this port can act as a member of the cluster: set the same CLUSTER_SECRET_FILE on all nodes"
+            "Everyone who can reach this port can act as a member of the cluster: set the same BELLWETHER_CLUSTER_SECRET_FILE on all nodes"
         );
     }
 }

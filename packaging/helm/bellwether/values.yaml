@@ -23,7 +23,7 @@ resources:
   requests: {cpu: 250m, memory: 512Mi}
   limits: {memory: 1Gi}
 
-# Further settings from docs/reference/configuration.md, such as {LOG_FORMAT: json}.
+# Further settings from docs/reference/configuration.md, such as {BELLWETHER_LOG_FORMAT: json}.
 settings: {}
 
 # Serve clients on etcd's port 2379, in addition to 4000.

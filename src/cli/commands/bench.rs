@@ -179,6 +179,9 @@ impl Bench {
         let connections = self.target.connections.map(usize::from);
         let (load, access) = (self.load(), self.target.access()?);
         let nodes = addresses(&access).await?;
+        if self.target.etcd.is_none() {
+            access.client()?.check_endpoints().await?;
+        }
         match &self.target.etcd {
             Some(_) => {
                 let target = EtcdTarget::of(nodes, connections);

@@ -61,7 +61,7 @@ All three override the `BELLWETHER_DEFAULT_` variables of the container image an
 Sizes and times accept units, such as `8GiB`, `500MB`, `90s` or `7d`.
 
 If settings are invalid, the node lists each with its fix and exits with code 2. Unknown `BELLWETHER_`
-variables are invalid, too.
+variables are invalid, too. A variable that only lacks the prefix, such as `JOIN`, has no effect and causes a warning.
 
 <!-- Written by `bellwether docs configuration`; a test compares it with the code. -->
 ";
@@ -153,7 +153,7 @@ fn row(arg: &clap::Arg) -> String {
         None if default.is_empty() => "none".to_owned(),
         None => format!("`{default}`"),
     };
-    format!("| `{name}` | `--{flag}` | {default} | {help}{} |\n", choices(arg))
+    format!("| `BELLWETHER_{name}` | `--{flag}` | {default} | {help}{} |\n", choices(arg))
 }
 
 /// The unit of a number is the end of the setting's name. For example, 67108864 bytes are 64 MiB.

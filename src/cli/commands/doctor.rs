@@ -3,10 +3,10 @@
 
 mod survey;
 
-use anstyle::{AnsiColor, Style};
-use bellwether_doctor::{Finding, Report, Severity, diagnose};
+use bellwether_doctor::{Report, Severity, diagnose};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::ui::findings::{flags, paragraph};
 use crate::cli::ui::output::{self, Format, FormatArgs, cell};
 use crate::cli::{Exit, Failure};
 
@@ -50,38 +50,10 @@ impl Doctor {
     }
 }
 
-/// The flags with which another command reaches the same cluster as the same user.
-fn flags(Endpoints { endpoint, identity }: &Endpoints) -> Vec<String> {
-    let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
-    let given = [
-        ("--endpoint", endpoint.clone()),
-        ("--context", identity.context.clone()),
-        ("--user", identity.login.clone()),
-        // Without the flag, the command asks for the password.
-        ("--password-file", path(&identity.password_file).filter(|file| file != "-")),
-        ("--cacert", path(&identity.cacert)),
-        ("--cert", path(&identity.cert)),
-        ("--key", path(&identity.cert_key)),
-    ];
-    let flags = given.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten();
-    flags.chain(identity.insecure_skip_tls_verify.then(|| "--insecure-skip-tls-verify".to_owned())).collect()
-}
-
 fn text(report: &Report) -> String {
     let findings: String = report.findings.iter().map(paragraph).collect();
     let findings = if findings.is_empty() { "No findings.\n" } else { &findings };
     format!("{findings}{}\n", cell(&report.summary))
-}
-
-fn paragraph(finding: &Finding) -> String {
-    let (label, style) = match finding.severity {
-        Severity::Serious => ("serious", AnsiColor::Red.on_default().bold()),
-        Severity::Warning => ("warning", AnsiColor::Yellow.on_default().bold()),
-        Severity::Note => ("note", Style::new().bold()),
-    };
-    let [title, evidence, advice, command] =
-        [&finding.title, &finding.evidence, &finding.advice, &finding.command].map(|text| cell(text));
-    format!("{style}{label}:{style:#} {title}\n  {evidence}\n  {advice}\n    {command}\n\n")
 }
 
 #[cfg(test)]

@@ -38,7 +38,8 @@ impl Healthcheck {
         let client = Client::with([url], None, &tls)?;
         let asking = client.exchange(&client.endpoints()[0], Method::GET, "/readyz/replica", String::new());
         let explain = |failure: Failure| match tls.trusts_anybody {
-            true => failure.hint("if the node demands client certificates, give it LISTEN_METRICS_URLS"),
+            true => failure
+                .hint("if the node demands client certificates, give it BELLWETHER_LISTEN_METRICS_URLS"),
             false => failure.hint("is the node running? `--url` names another address"),
         };
         match endpoints::request(Call::Read, asking).map_err(explain)? {

@@ -11,8 +11,12 @@ use serde::de::DeserializeOwned;
 
 use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
+use bellwether_base::advice::CHOOSE_A_HISTORY;
+use bellwether_doctor::{Cause, Survey, diagnose};
+
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::every_member;
+use crate::cli::ui::findings::{flags, paragraph};
 use crate::cli::ui::{log_format, output};
 use crate::cli::{Exit, Failure};
 
@@ -58,6 +62,8 @@ struct Row {
 struct Health {
     verdict: String,
     headline: String,
+    #[serde(flatten)]
+    survey: Survey,
 }
 
 impl Status {
@@ -88,17 +94,16 @@ impl Status {
                 output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
             }
         }
-        if let Some(Health { verdict, headline }) =
-            health.filter(|health| health.verdict != "healthy" && !self.json)
-        {
-            output::note(output::cell(&format!(
-                "the cluster is {verdict}: {headline} `bellwether doctor` says more"
-            )));
+        if let Some(health) = health.filter(|health| health.verdict != "healthy" && !self.json) {
+            health.print(&flags(&self.endpoints));
         }
         // A node that is behind may not know the newest format yet.
         let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
         if let Some(format) = format.filter(|format| format.rollback_possible && !self.json) {
             output::note(log_format::describe(format));
+        }
+        if let Err(mixed) = endpoints::run(Call::Read, async { Ok(client.check_endpoints().await) })? {
+            return Err(Failure::error(&mixed).hint(mixed.hint().unwrap_or_default()));
         }
         if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
             return Err(Failure::error(format!("{} is not ready", row.status.node_id)));
@@ -111,6 +116,36 @@ impl Status {
     }
 }
 
+impl Health {
+    /// `flags` are those of the commands that end a conflict.
+    fn print(&self, flags: &[String]) {
+        let mut findings = diagnose(&self.survey, flags).findings;
+        findings.retain(|finding| finding.cause == Cause::Conflict);
+        if findings.is_empty() {
+            let Self { verdict, headline, .. } = self;
+            output::note(output::cell(&format!(
+                "the cluster is {verdict}: {headline} `bellwether doctor` says more"
+            )));
+        }
+        for finding in &findings {
+            output::note(paragraph(finding).trim_end());
+        }
+    }
+}
+
+/// As `/readyz` says, except that a read replica is ready, too.
+async fn readiness(node: &Client, endpoint: &str) -> Result<String, String> {
+    let ready = node.readiness_of(endpoint).await.unwrap_or_else(|error| Err(error.to_string()));
+    if !ready.as_ref().is_err_and(|why| why.contains("this node is a learner")) {
+        return ready;
+    }
+    match node.exchange(endpoint, Method::GET, "/readyz/replica", String::new()).await {
+        Ok((200, _)) => Ok("ok, as a read replica".to_owned()),
+        Ok((503, why)) => Err(why.trim_start_matches("[-]replica failed: ").to_owned()),
+        _ => ready,
+    }
+}
+
 /// Returns all nodes that answer, and the errors of the other endpoints.
 async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
     let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
@@ -118,7 +153,7 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
         let (client, at) = (asked.client.clone(), asked.endpoint().to_owned());
         match asked.status {
             Ok(status) => {
-                let ready = client.readiness_of(&at).await.unwrap_or_else(|error| Err(error.to_string()));
+                let ready = readiness(&client, &at).await;
                 let log_format = client.log_format_of(&at).await.ok().flatten();
                 let leader_reason = match status.leads() {
                     true => client.leader_reason_of(&at).await.ok().flatten(),
@@ -160,7 +195,8 @@ async fn hidden_silent(node: &Client) -> Vec<String> {
 
 /// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
 async fn health(rows: &[Row]) -> Option<Health> {
-    let mut judges: Vec<&Row> = rows.iter().filter(|row| !row.status.members.is_empty()).collect();
+    let mut judges: Vec<&Row> =
+        rows.iter().filter(|row| !row.status.members.is_empty() || row.is_held()).collect();
     judges.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
     // A node of an older version has no verdict.
     for judge in judges {
@@ -225,6 +261,11 @@ impl Row {
         })
     }
 
+    /// Whether the node refuses clients because of a conflict.
+    fn is_held(&self) -> bool {
+        self.ready.as_ref().is_err_and(|why| why.contains(CHOOSE_A_HISTORY))
+    }
+
     /// The number of log entries that the node knows to be committed and has not applied yet.
     fn lag(&self) -> Option<u64> {
         Some(self.status.commit_index?.saturating_sub(self.status.applied_index?))
@@ -256,6 +297,8 @@ impl Row {
                 let detail = words.strip_prefix("ok").or_else(|| words.strip_prefix("ready"));
                 format!("yes{}", detail.unwrap_or_default())
             }
+            // The sides follow below the table, once for all nodes.
+            Err(why) if self.is_held() => format!("no: {}", why.split(": ").nth(1).unwrap_or(why)),
             Err(why) => format!("no: {}", why.trim_start_matches("not ready: ")),
         }
     }

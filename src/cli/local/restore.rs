@@ -11,10 +11,8 @@ use crate::cli::{Failure, cannot};
 use bellwether_base::env::World;
 use bellwether_node::config::{Config, WrittenSettings};
 use bellwether_node::session::password_hash;
-use bellwether_node::{BackupFile, Restored};
+use bellwether_node::{BackupFile, REVISIONS_AHEAD, Restored};
 
-/// Clients have seen revisions that came after the backup, but hardly so many: etcd's advice.
-const AHEAD: u64 = 1_000_000_000;
 /// The settings of the packaged service, and the directory that its unit gives it unless they name another.
 const SERVICE_CONFIG: &str = "/etc/bellwether/node.toml";
 const SERVICE_DATA_DIR: &str = "/var/lib/bellwether/data";
@@ -24,7 +22,7 @@ const SERVICE_DATA_DIR: &str = "/var/lib/bellwether/data";
 pub struct Restore {
     /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
     /// than the backup
-    #[arg(long, value_name = "N", default_value_t = AHEAD)]
+    #[arg(long, value_name = "N", default_value_t = REVISIONS_AHEAD)]
     bump_revision: u64,
 
     /// Give the user root a new password, which is read from the terminal or from standard input. All other users,
@@ -48,6 +46,9 @@ impl Restore {
         let written = self.written();
         let (file, names_dir) = (written.file(), written.is_set("data-dir"));
         let (_, config) = written.resolve().map_err(Failure::usage)?;
+        for name in &config.ignored_variables {
+            output::note(format_args!("{name} has no effect: the setting is called BELLWETHER_{name}"));
+        }
 
         // A service that runs with this file may get its directory from its unit. It would not find the restored
         // data, and found an empty cluster.
@@ -83,8 +84,14 @@ impl Restore {
         let restored = bellwether_node::found_with(config, &world, backup, self.bump_revision).await;
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;
+        let others = match config.peers.is_empty() || config.joins {
+            true => "Other nodes join with `bellwether serve --join URL`",
+            false => {
+                "Its peers form one cluster with it if you restore the same backup there, or start them with an empty directory and `--join URL`"
+            }
+        };
         output::done(format_args!(
-            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. Other nodes join with `bellwether serve --join URL`",
+            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. {others}",
             dir.display(),
             config.name,
             settings::serve_command(&self.written(), dir)

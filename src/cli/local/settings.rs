@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use bellwether_node::config::WrittenSettings;
+use bellwether_node::name_in;
 
 /// Adds the settings of the environment, and of the file that `--config` names, to the flags.
 pub fn complete(written: &mut WrittenSettings) {
@@ -12,6 +13,32 @@ pub fn complete(written: &mut WrittenSettings) {
         let text = std::fs::read_to_string(&path);
         written.add_file(&path, text);
     }
+}
+
+/// Without `NODE_ID`, a node keeps the name in its directory. The default may have changed since its first start,
+/// because it depends on `JOIN`, the port and the host name.
+pub fn keep_name(written: &mut WrittenSettings) {
+    if written.is_set("node-id") {
+        return;
+    }
+    // The caller reports settings that are invalid.
+    let Ok((_, config)) = written.clone().resolve() else { return };
+    let name = name_in(&config.data_dir).or_else(|| {
+        let has_default_dir = !written.is_set("data-dir") && config.joins;
+        former_name(config.data_dir.parent().filter(|_| has_default_dir)?, config.port)
+    });
+    if let Some(name) = name {
+        written.set_default("node-id", &name);
+    }
+}
+
+/// The default directory has the node's name, so another host name leads to another directory. Returns the name of
+/// the only node below `root` whose default name had this port.
+fn former_name(root: &Path, port: u16) -> Option<String> {
+    let dirs = root.read_dir().ok()?.flatten();
+    let names = dirs.filter_map(|dir| name_in(&dir.path()).filter(|name| dir.file_name() == name.as_str()));
+    let mut names = names.filter(|name| name.ends_with(&format!("-{port}")));
+    names.next().filter(|_| names.next().is_none())
 }
 
 /// The command line that starts a node on `data_dir` with these settings, also in a shell without the variables.

@@ -47,12 +47,17 @@ impl Start {
     pub fn run(self, mut warnings: Vec<String>) -> Result<(), Failure> {
         let mut written = self.settings;
         settings::complete(&mut written);
+        settings::keep_name(&mut written);
         let outdated = written.outdated();
         let (given, mut config) = written.resolve().map_err(Failure::usage)?;
+        let ignored = config.ignored_variables.iter();
+        warnings.extend(
+            ignored.map(|name| format!("{name} has no effect: the setting is called BELLWETHER_{name}")),
+        );
         if config.election != ElectionPolicy::Raft && config.leader_priority != DEFAULT_LEADER_PRIORITY {
             let policy = config.election.as_str();
             warnings.push(format!(
-                "LEADER_PRIORITY has no effect with ELECTION={policy}, where the names decide"
+                "BELLWETHER_LEADER_PRIORITY has no effect with BELLWETHER_ELECTION={policy}, where the names decide"
             ));
         }
         if self.check {
@@ -71,7 +76,7 @@ impl Start {
         }
         if let Some(peer) = unreachable_for(&config) {
             tracing::warn!(
-                "This node listens on {} only, so {peer} can't reach it. Set CLUSTER_SECRET_FILE on all nodes, or LISTEN to ::",
+                "This node listens on {} only, so {peer} can't reach it. Set BELLWETHER_CLUSTER_SECRET_FILE on all nodes, or LISTEN to ::",
                 config.listen
             );
         }

@@ -1,6 +1,7 @@
 //! The data of stopped nodes. It is read from their directories, in which nothing is changed.
 
-use std::io::Write;
+use std::collections::BTreeSet;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,15 +31,45 @@ pub async fn read<'a>(
         node.flaws.iter().for_each(|flaw| output::note(format_args!("{}: {flaw}", dir.display())));
         nodes.push((dir.as_path(), node));
     }
+    require_one_history(&nodes)?;
     nodes.sort_by_key(|(_, node)| (!node.has_gaps, node.last, node.can_start));
-
-    let mut clusters = nodes.iter().rev().filter_map(|(dir, node)| Some((dir, node.ids?.0)));
-    if let Some((_, newest)) = clusters.next()
-        && let Some((other, _)) = clusters.find(|(_, cluster)| *cluster != newest)
-    {
-        return Err(Failure::error(format!("{} belongs to another cluster: leave it out", other.display())));
-    }
     Ok(nodes)
+}
+
+/// Only the user can choose between two histories, because the longer log may be the one that was given up.
+fn require_one_history(nodes: &[(&Path, Survivor)]) -> Result<(), Failure> {
+    let mut histories: Vec<Vec<&(&Path, Survivor)>> = Vec::new();
+    // A short log may be the beginning of both histories, so the long ones found the groups.
+    let mut longest_first: Vec<_> = nodes.iter().collect();
+    longest_first.sort_by_key(|(_, node)| std::cmp::Reverse(node.last.map(|last| last.index)));
+    for entry @ (dir, node) in longest_first {
+        let mut place = None;
+        for (index, history) in histories.iter().enumerate() {
+            let forks: io::Result<Vec<bool>> =
+                history.iter().map(|(_, other)| node.has_forked_from(other)).collect();
+            if !forks.map_err(cannot("read", dir))?.contains(&true) {
+                place = place.or(Some(index));
+            }
+        }
+        match place {
+            Some(index) => histories[index].push(entry),
+            None => histories.push(vec![entry]),
+        }
+    }
+    if histories.len() <= 1 {
+        return Ok(());
+    }
+
+    for history in &histories {
+        let dirs: Vec<String> = history.iter().map(|(dir, _)| dir.display().to_string()).collect();
+        output::note(format_args!("one history: {} ({})", dirs.join(" "), history[0].1.summary()));
+    }
+    let clusters: BTreeSet<_> = nodes.iter().filter_map(|(_, node)| Some(node.ids?.0)).collect();
+    let cause = match clusters.len() {
+        1 => "the history of the cluster has forked, because a directory was rolled back",
+        _ => "one of the directories belongs to another cluster",
+    };
+    Err(Failure::error(cause).hint("choose one of the histories above, and name only its directories"))
 }
 
 /// Gives the best node the last writes of a node that has lost its table, but has a longer log.

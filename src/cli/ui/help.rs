@@ -17,7 +17,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Files", &["import", "export", "template"]),
     ("Coordination", &["lock", "elect", "lease"]),
     ("Monitoring", &["status", "doctor", "top", "du", "alarm", "healthcheck", "bench"]),
-    ("Running a cluster", &["serve", "etcd", "member", "leader", "snapshot", "recover", "upgrade"]),
+    (
+        "Running a cluster",
+        &["serve", "etcd", "member", "leader", "snapshot", "recover", "resolve", "upgrade"],
+    ),
     ("Security", &["login", "auth", "user", "role", "certs"]),
     ("Help", &["completions", "man"]),
 ];

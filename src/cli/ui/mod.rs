@@ -2,6 +2,7 @@
 
 pub mod complete;
 pub mod failure;
+pub mod findings;
 pub mod help;
 pub mod input;
 pub mod log_format;

@@ -114,7 +114,7 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
         "Append" => {
             let entry = pb::Entry { id: last, payload: Some(pb::entry::Payload::Blank(pb::Blank {})) };
             let entries = vec![entry];
-            pb::AppendRequest { header, vote, prev: last, entries, commit: last }.encode_to_vec()
+            pb::AppendRequest { header, vote, prev: last, entries, commit: last, applied: 0 }.encode_to_vec()
         }
         "Ask" => {
             let put = log::Put { key: "stranger".into(), value: "1".into(), ..Default::default() };

@@ -1,6 +1,7 @@
 //! The tools that all integration tests share: those of `bellwether_testkit`, and those that only these tests
 //! need.
 
+pub mod advice;
 mod baseline;
 pub mod child;
 mod etcd;

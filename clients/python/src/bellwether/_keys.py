@@ -6,13 +6,12 @@ from typing import Any
 import httpx
 
 from ._errors import RefusedError
-from ._session import Call, Session, parse
+from ._session import CLUSTER, Call, Session, parse
 from ._steps import Steps
 from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, value_of
 
 PAGE_ROWS = 1000
 BYTES = "application/octet-stream"
-CLUSTER = "X-Bellwether-Cluster"
 
 
 def get(session: Session, key: str, default: Any = None, *, stale: bool = False) -> Steps[Any]:

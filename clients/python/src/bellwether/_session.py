@@ -5,8 +5,12 @@ nodes advertise are never used, so a tunnel or a load balancer is enough, and th
 
 A write that got no response may have been applied. It is repeated only with its idempotency key, by which the cluster
 applies it once. From then on, only the cluster's log can say that it failed; every other error means *unknown*.
+
+A session refuses endpoints that belong to different clusters, because these have different keys and locks. Once it has
+begun, it stays with its cluster and skips strangers, unless another cluster has replaced that at most endpoints.
 """
 
+import hashlib
 import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -31,6 +35,10 @@ LONGEST_ATTEMPT = 60.0
 # A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
 UPGRADE_SECONDS = 5.0
 
+# An emptied node may have a cluster of its own for this long, before it rejoins the one that calls it.
+REJOIN_SECONDS = 0.5
+
+CLUSTER = "X-Bellwether-Cluster"
 # Failures before any byte of the request was sent.
 NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 # Results that the cluster stores with the idempotency key, so a repetition gets them only if the first attempt did.
@@ -69,7 +77,10 @@ class Session:
         self._endpoints = settings.endpoints
         self._node: str | None = None
         self._leader: str | None = None
+        # The fingerprint of the cluster, the endpoints that have belonged to it, and its id, which needs a login.
         self._cluster: str | None = None
+        self._members: frozenset[str] = frozenset()
+        self._cluster_id: str | None = None
         # An upgraded cluster accepts idempotency keys only at the price of its rollback.
         self._has_keys = False
         self._found_at = 0.0
@@ -117,10 +128,30 @@ class Session:
 
     def _find_node(self, deadline: float) -> Steps[str]:
         """Returns the leader, or else the first node that knows one, or else the first that answers."""
+        answers = yield from self._survey(deadline)
+        if self._cluster is None and len(_clusters(answers)) > 1:
+            yield Sleep(REJOIN_SECONDS)
+            answers = yield from self._survey(deadline)
+
+        clusters = _clusters(answers)
+        if clusters and self._cluster not in clusters:
+            self._adopt(clusters)
+        self._members |= frozenset(clusters.get(self._cluster or "", ()))
+
+        answers = [it for it in answers if _fingerprint(it[1]) in (self._cluster, None)]
+        node, status = max(answers, key=lambda it: (it[1]["role"] == "leader", bool(it[1].get("leaderId"))))
+        self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
+        self._found_at = now()
+        return node
+
+    def _survey(self, deadline: float) -> Steps[list[tuple[str, Json]]]:
+        """Returns the status of at least one endpoint. Once the cluster is known, its leader ends the search."""
         answers: list[tuple[str, Json]] = []
         failures: list[str] = []
         for node in self._endpoints:
-            limit = min(STATUS_SECONDS, (deadline - now()) / 2)
+            # After the leader, a node is asked only for its cluster, which is not worth a long wait.
+            has_leader = any(status["role"] == "leader" for _, status in answers)
+            limit = 0 if has_leader else min(STATUS_SECONDS, (deadline - now()) / 2)
             try:
                 response = yield from _send(node, "GET", "/status?limit=0", max(limit, GRACE_SECONDS))
                 status = _status(node, response)
@@ -130,18 +161,22 @@ class Session:
                 continue
 
             answers.append((node, status))
-            self._cluster = self._cluster or status.get("clusterId")
-            if status["role"] == "leader" and status.get("clusterId") == self._cluster:
+            if status["role"] == "leader" and self._cluster and _fingerprint(status) == self._cluster:
                 break
         if not answers:
             raise UnavailableError("; ".join(failures))
+        return answers
 
-        # A stranger among the endpoints has other keys and locks. Only a cluster that is gone may have been replaced.
-        answers = [it for it in answers if it[1].get("clusterId") == self._cluster] or answers
-        node, status = max(answers, key=lambda it: (it[1]["role"] == "leader", bool(it[1].get("leaderId"))))
-        self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
-        self._cluster, self._found_at = status.get("clusterId") or self._cluster, now()
-        return node
+    def _adopt(self, clusters: Mapping[str, list[str]]) -> None:
+        """Begins with the only cluster that answers, or follows the one that has replaced this session's."""
+        groups = " and ".join(",".join(nodes) for nodes in clusters.values())
+        if self._cluster is None and len(clusters) > 1:
+            raise RefusedError(f"the endpoints belong to different clusters: {groups}", "mixed-endpoints")
+
+        fingerprint, nodes = next(iter(clusters.items()))
+        if len(clusters) > 1 or len(nodes) <= len(self._members) // 2:
+            raise UnavailableError(f"only nodes of another cluster answer: {groups}")
+        self._cluster, self._members, self._cluster_id = fingerprint, frozenset(), None
 
     def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[httpx.Response]:
         params = {**call.params, "timeout": f"{limit * 1000:.0f}ms"}
@@ -151,6 +186,10 @@ class Session:
             params["wait"] = f"{call.wait * 1000:.0f}ms"
         target = f"{call.path}?{httpx.QueryParams(params)}"
         headers = {**call.headers, **({"Idempotency-Key": key} if key else {})}
+        # A node that has come to belong to another cluster then refuses the request.
+        own_cluster = None if CLUSTER in call.headers else self._cluster_id
+        if own_cluster:
+            headers[CLUSTER] = own_cluster
 
         while True:
             token, is_fresh = self._token, False
@@ -168,7 +207,12 @@ class Session:
             self._token = None
 
         if not response.is_success:
-            raise _failure(node, response)
+            failure = _failure(node, response)
+            if own_cluster and failure.code == "other-cluster":
+                self._cluster_id = None
+                raise UnavailableError(f"{node} belongs to another cluster now")
+            raise failure
+        self._cluster_id = response.headers.get(CLUSTER, self._cluster_id)
         if response.headers.get("X-Bellwether-Leader", self._leader) != self._leader:
             self._node = None
         return response
@@ -212,6 +256,22 @@ def _status(node: str, response: httpx.Response) -> Json:
     if "role" not in (status := _fields(response)):
         raise UnavailableError(f"{node} does not answer like a Bellwether node: {_message(node, response)}")
     return status
+
+
+def _fingerprint(status: Json) -> str | None:
+    """An older node has only the id itself, and shows it only if authentication is off."""
+    if cluster_id := status.get("clusterId"):
+        return hashlib.sha256(str(cluster_id).encode()).hexdigest()[:16]
+    return str(fingerprint) if (fingerprint := status.get("clusterFingerprint")) else None
+
+
+def _clusters(answers: list[tuple[str, Json]]) -> dict[str, list[str]]:
+    """The endpoints of each cluster."""
+    clusters: dict[str, list[str]] = {}
+    for node, status in answers:
+        if fingerprint := _fingerprint(status):
+            clusters.setdefault(fingerprint, []).append(node)
+    return clusters
 
 
 def _log_in(node: str, login: Json, limit: float) -> Steps[str]:

@@ -11,8 +11,8 @@ from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any
 
 from ._errors import CompactedError, Error, UnavailableError
-from ._keys import CLUSTER, PAGE_ROWS, list_in_cluster
-from ._session import Call, Session, parse
+from ._keys import PAGE_ROWS, list_in_cluster
+from ._session import CLUSTER, Call, Session, parse
 from ._steps import Sleep, Start, Steps, Task
 from ._values import Change, Json, key_of, value_of
 

@@ -90,10 +90,10 @@ impl Keys {
                 public_key(method, pem).map_err(|error| unfit("pub-key", method, error))?
             }
             (_, Some(pem)) => public_key_of(method, pem).map_err(|error| unfit("priv-key", method, error))?,
-            (_, None) => return Err("AUTH_TOKEN: priv-key=FILE is missing".to_owned()),
+            (_, None) => return Err("BELLWETHER_AUTH_TOKEN: priv-key=FILE is missing".to_owned()),
         };
         if let Some(why) = private.as_ref().and_then(|secret| weakness(method, secret)) {
-            tracing::warn!("AUTH_TOKEN: {why}");
+            tracing::warn!("BELLWETHER_AUTH_TOKEN: {why}");
         }
         let private = private.map(|pem| private_key(method, &pem)).transpose();
         let private = private.map_err(|error| unfit("priv-key", method, error))?;
@@ -102,7 +102,7 @@ impl Keys {
         let probe = keys.sign(&claims).transpose();
         let probe = probe.map_err(|error| unfit("priv-key", method, error))?;
         if probe.is_some_and(|token| keys.verify(&token, 0).is_none()) {
-            return Err("AUTH_TOKEN: pub-key and priv-key do not belong together".to_owned());
+            return Err("BELLWETHER_AUTH_TOKEN: pub-key and priv-key do not belong together".to_owned());
         }
         Ok(keys)
     }
@@ -124,7 +124,7 @@ impl Keys {
 
 fn unfit(key: &str, method: Algorithm, error: impl Display) -> String {
     format!(
-        "AUTH_TOKEN: {key} is not a valid key for {method:?} (use PEM, and PKCS #8 for a private key): {error}"
+        "BELLWETHER_AUTH_TOKEN: {key} is not a valid key for {method:?} (use PEM, and PKCS #8 for a private key): {error}"
     )
 }
 

@@ -28,11 +28,9 @@ const BYTES: usize = 32;
 const CONTEXT: &str = "bellwether 2026-12 members of a cluster know each other";
 
 /// The error if the other end proves another secret.
-pub const OTHER_SECRET: &str =
-    "the other node has a different cluster secret: CLUSTER_SECRET_FILE must be the same on every node";
+pub const OTHER_SECRET: &str = "the other node has a different cluster secret: BELLWETHER_CLUSTER_SECRET_FILE must be the same on every node";
 /// The error if the other end hangs up instead. A proxy in front of a stopped node does that, too.
-pub const NO_SECRET: &str =
-    "the other node does not know the cluster secret: CLUSTER_SECRET_FILE must be the same on every node";
+pub const NO_SECRET: &str = "the other node does not know the cluster secret: BELLWETHER_CLUSTER_SECRET_FILE must be the same on every node";
 
 /// The secret that all members of a cluster know, and nobody else.
 #[derive(Clone)]

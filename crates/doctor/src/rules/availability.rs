@@ -32,7 +32,8 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
         ),
         true => (
             format!("{} cannot take part", words::list(&nodes)),
-            "Bring these nodes back, and the cluster recovers by itself.",
+            "Start these nodes. If they have ended with an error, follow its advice: a node whose data is refused or \
+             lost cannot return without a quorum, and then the cluster needs `bellwether recover`.",
         ),
         false => (
             "no member knows a leader".to_owned(),
@@ -151,10 +152,6 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
     let outdated = cluster.survey.outdated.iter().map(|node| {
         finding(node, "It runs an older version, which reports no facts.".to_owned(), "Upgrade it.")
     });
-    let strangers = cluster.strangers.iter().map(|facts| {
-        let evidence = "It belongs to another cluster than the first node that answered.".to_owned();
-        finding(&facts.node_id, evidence, "Name only the nodes of one cluster with --endpoint.")
-    });
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
@@ -177,7 +174,7 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
                 "Upgrade it.",
             )
         });
-    outdated.chain(strangers).chain(out_of_reach).chain(unprobed).collect()
+    outdated.chain(out_of_reach).chain(unprobed).collect()
 }
 
 /// Passes on a node's own explanation.

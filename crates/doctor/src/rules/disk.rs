@@ -114,11 +114,17 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
         let (evidence, advice) = match facts.free_disk_bytes.filter(|free| *free < wanted) {
             Some(free) => {
                 let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
-                (format!("Its disk has {free} free, and MIN_FREE_BYTES is {reserve}."), "Enlarge the disk")
+                (
+                    format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}."),
+                    "Enlarge the disk",
+                )
             }
             None => {
                 let (stored, quota) = (words::size(stored), words::size(facts.quota_bytes.filter(is_near)?));
-                (format!("It stores {stored}, and QUOTA_BACKEND_BYTES is {quota}."), "Raise the quota")
+                (
+                    format!("It stores {stored}, and BELLWETHER_QUOTA_BACKEND_BYTES is {quota}."),
+                    "Raise the quota",
+                )
             }
         };
         let (severity, title) = match facts.lacks_room {
@@ -171,7 +177,7 @@ pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
             cause: Cause::AuditLog,
             nodes: vec![node.clone()],
             title: format!("{node} cannot write its audit log."),
-            evidence: format!("Writing to AUDIT_LOG_FILE fails: {error}. {lost}"),
+            evidence: format!("Writing to BELLWETHER_AUDIT_LOG_FILE fails: {error}. {lost}"),
             advice: format!(
                 "On the machine of {node}, free space on that disk, or repair the path or the pipe."
             ),

@@ -113,7 +113,12 @@ pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
         let (nodes, values) = differences(values)?;
         let advice =
             "Use one value everywhere. Restart one node at a time, and wait until all are ready in between.";
-        Some(finding(nodes, format!("{name} differs between members."), format!("It is {values}."), advice))
+        Some(finding(
+            nodes,
+            format!("BELLWETHER_{name} differs between members."),
+            format!("It is {values}."),
+            advice,
+        ))
     });
     // Lost packets are a warning, too, but have a rule of their own.
     let unfit = cluster.nodes.iter().filter(|facts| !facts.loses_large_packets).filter_map(|facts| {
@@ -123,6 +128,26 @@ pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
         Some(finding(vec![facts.node_id.clone()], title, evidence, advice))
     });
     differing.chain(unfit).collect()
+}
+
+pub fn ignored_variables(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let renamed: Vec<String> =
+            facts.ignored_variables.iter().map(|name| format!("BELLWETHER_{name}")).collect();
+        Finding {
+            severity: Severity::Warning,
+            cause: Cause::Settings,
+            nodes: vec![facts.node_id.clone()],
+            title: format!("{} ignores {}.", facts.node_id, words::list(&facts.ignored_variables)),
+            evidence: "Its environment has the name of a setting without the prefix BELLWETHER_.".to_owned(),
+            advice: format!(
+                "Write {} instead, and restart the node. Unset a variable that is meant for another program.",
+                words::list(&renamed)
+            ),
+            command: cluster.command("status --ready"),
+        }
+    };
+    cluster.nodes.iter().filter(|facts| !facts.ignored_variables.is_empty()).map(finding).collect()
 }
 
 pub fn versions(cluster: &Cluster<'_>) -> Option<Finding> {

@@ -3,6 +3,7 @@
 mod availability;
 mod clients;
 mod clock;
+pub mod conflict;
 pub mod disk;
 pub mod lag;
 mod loss;
@@ -47,6 +48,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(network::slow(cluster, &findings));
     findings.extend(clock::wrong(cluster));
     findings.extend(maintenance::settings(cluster));
+    findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));
 
@@ -56,6 +58,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(availability::not_examined(cluster, &findings));
 
     symptoms::add(cluster, &mut findings);
+    conflict::add(cluster, &mut findings);
     findings
 }
 

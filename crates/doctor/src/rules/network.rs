@@ -101,7 +101,10 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
             Cause::WrongSecret,
             format!("{node} does not have the cluster secret of {names}."),
             None,
-            format!("Copy the CLUSTER_SECRET_FILE of {} to {node}, and restart {node}.", other.node_id),
+            format!(
+                "Copy the BELLWETHER_CLUSTER_SECRET_FILE of {} to {node}, and restart {node}.",
+                other.node_id
+            ),
             cluster.command("status --watch"),
         ),
         Some(Refusal::Certificate) => (

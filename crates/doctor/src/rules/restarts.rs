@@ -83,7 +83,7 @@ pub fn elections(cluster: &Cluster<'_>) -> Option<Finding> {
         title: "The leader keeps changing.".to_owned(),
         evidence: format!("There were {elections} elections in the last ten minutes, and writes wait during each."),
         advice: "Unless leaders crashed, look for stalls of the CPU or the network. If you cannot remove them, raise \
-                 ELECTION_TIMEOUT_MS on every node."
+                 BELLWETHER_ELECTION_TIMEOUT_MS on every node."
             .to_owned(),
         command: cluster.command("status --watch"),
     })

@@ -85,6 +85,7 @@ pub const EXCERPTS: Param = param("excerpts", Takes::Flag, "only the beginning o
 pub const EXCLUDE: Param = param("exclude", Takes::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", Takes::Flag, "a follower sends the request to the leader");
 pub const INITIAL: Param = param("initial", Takes::Flag, "send the present keys first");
+pub const KEEP: Param = param("keep", Takes::Text, "the name of the node whose data is kept");
 pub const KEY: Param = param("key", Takes::Text, "one key");
 pub const KEYS_ONLY: Param = param("keys_only", Takes::Flag, "leave out the values");
 pub const LEARNER: Param = param("learner", Takes::Flag, "the member does not vote");
@@ -96,6 +97,7 @@ pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub const PREFIX: Param = param("prefix", Takes::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", Takes::Flag, "first test a commit and a linearizable read");
+pub const RECOVER: Param = param("recover", Takes::Flag, "that node starts a new cluster with its data");
 pub const REDIRECT: Param = param("redirect", Takes::Flag, "a follower answers with the URL of the leader");
 pub const REPLACES: Param = param("replaces", Takes::Text, "the member whose place the new one takes");
 pub const REVISION: Param = param("revision", Takes::Number(1, u64::MAX), "a revision of the store");

@@ -17,7 +17,7 @@ use http::Method;
 use super::HttpSurface;
 use super::params::*;
 use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
-use crate::handlers::cluster::{leader, members, snapshot, state_hash};
+use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash};
 use crate::handlers::keys::{
     changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
 };
@@ -512,4 +512,10 @@ routes! { |request, body, scrape|
         READ,
         json::<lock_list::LocksReply>(),
         Box::pin(lock_list::get(request)).await;
+
+    Resolve: POST "/v1/resolve" [KEEP, RECOVER],
+        root("ends a conflict between two histories for this node"),
+        PLAIN.forwarding(Never),
+        json::<resolve::Resolved>().example("?keep=node-1", ""),
+        Box::pin(resolve::post(request)).await;
 }

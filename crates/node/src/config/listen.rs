@@ -24,7 +24,7 @@ pub struct ListenSettings {
     pub listen_peer_urls: String,
 
     /// The URLs at which clients reach this node, comma separated, if they do not use PORT. Then PORT serves
-    /// only members and health checks, and LISTEN_CLIENT_URLS serves the clients
+    /// only members and health checks, and BELLWETHER_LISTEN_CLIENT_URLS serves the clients
     #[arg(long, env = "BELLWETHER_ADVERTISE_CLIENT_URLS", value_name = "URLS", default_value = "")]
     pub advertise_client_urls: String,
 
@@ -106,7 +106,7 @@ impl ListenSettings {
         let client_urls: Result<Vec<_>, _> = parts(&self.advertise_client_urls).map(client_url).collect();
         let client_urls = check.value("ADVERTISE_CLIENT_URLS", client_urls).unwrap_or_default();
         if !client_urls.is_empty() && clients.is_empty() {
-            let why = "PORT does not serve clients then: set LISTEN_CLIENT_URLS, too";
+            let why = "PORT does not serve clients then: set BELLWETHER_LISTEN_CLIENT_URLS, too";
             check.problem("ADVERTISE_CLIENT_URLS", why);
         }
         Listeners { clients, members, probes, client_urls }
@@ -172,7 +172,7 @@ fn listen_urls(
     if let Some(url) = urls.iter().find(|url| url.uses_tls && !has_certificate) {
         check.problem(
             setting,
-            format!("{url} needs a certificate: set CERT_FILE, or write the URL with http"),
+            format!("{url} needs a certificate: set BELLWETHER_CERT_FILE, or write the URL with http"),
         );
     }
     urls

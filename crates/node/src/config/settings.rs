@@ -35,8 +35,8 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// The name of this node, unique in the cluster: letters, digits, '-', '_' and '.' [default: node-1;
-    /// with JOIN, the host name and the port, such as db2-4000]
+    /// The name of this node, unique in the cluster: letters, digits, '-', '_' and '.' [default: the name
+    /// in DATA_DIR; for a new node, node-1, or with BELLWETHER_JOIN the host name and the port, such as db2-4000]
     #[arg(long, env = "BELLWETHER_NODE_ID", value_name = "NAME")]
     pub node_id: Option<String>,
 
@@ -86,7 +86,7 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// The IP address to listen on [default: :: (all interfaces, IPv4 and IPv6) with CLUSTER_SECRET_FILE,
+    /// The IP address to listen on [default: :: (all interfaces, IPv4 and IPv6) with BELLWETHER_CLUSTER_SECRET_FILE,
     /// otherwise 127.0.0.1 (this machine only)]
     #[arg(long, env = "BELLWETHER_LISTEN", value_name = "IP")]
     pub listen: Option<String>,
@@ -162,7 +162,7 @@ pub struct Settings {
     pub log_keep_entries: u64,
 
     /// The maximum size of the log on disk. Above it, old entries are deleted, even if fewer than
-    /// LOG_KEEP_ENTRIES remain
+    /// BELLWETHER_LOG_KEEP_ENTRIES remain
     #[arg(long, env = "BELLWETHER_LOG_MAX_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = LOG_MAX_BYTES)]
     pub log_max_bytes: u64,
 

@@ -106,6 +106,8 @@ pub struct WrittenSettings {
     problems: Vec<Problem>,
     /// Warnings about variables without the prefix.
     outdated: Vec<String>,
+    /// Variables that would be settings if they had the prefix.
+    ignored: Vec<String>,
 }
 
 impl WrittenSettings {
@@ -162,6 +164,8 @@ impl WrittenSettings {
                 self.add(flag, text, Source::Named(name.to_owned()));
             } else if UNPREFIXED.contains(&name) || DEPRECATED.contains(&name) {
                 unprefixed.push((name.to_owned(), text));
+            } else if known.contains_key(&format!("{PREFIX}{name}")) {
+                self.ignored.push(name.to_owned());
             } else if name.starts_with(PREFIX) && !CLIENT_VARIABLES.contains(&name) {
                 let hint = nearest(name, known.keys().map(String::as_str));
                 self.problems.push(Problem::new(name, format!("unknown setting{hint}")));
@@ -188,6 +192,15 @@ impl WrittenSettings {
     /// One line about the variables that have another name now, if there are any.
     pub fn outdated(&self) -> Option<String> {
         (!self.outdated.is_empty()).then(|| self.outdated.join("; "))
+    }
+
+    /// The variables that lack the prefix, unless their setting has a value from elsewhere, as after
+    /// `--cert-file "$CERT_FILE"`.
+    fn ignored_variables(&self) -> Vec<String> {
+        let mut names: Vec<String> =
+            self.ignored.iter().filter(|name| self.source(&flag_of(name)).is_none()).cloned().collect();
+        names.sort();
+        names
     }
 
     /// The file that `--config` names.
@@ -225,6 +238,7 @@ impl WrittenSettings {
 
     /// Returns the settings and the configuration that they make, or everything that is wrong with them.
     pub fn resolve(mut self) -> Result<(Settings, Config), Problems> {
+        let ignored_variables = self.ignored_variables();
         for (flag, value) in std::mem::take(&mut self.packaged) {
             self.values.entry(flag).or_insert(value);
         }
@@ -244,6 +258,7 @@ impl WrittenSettings {
             Ok(mut config) if problems.is_empty() => {
                 // The default, written down, is a choice like any other value.
                 config.election_timeout_is_fixed = self.source("election-timeout-ms").is_some();
+                config.ignored_variables = ignored_variables;
                 return Ok((settings, config));
             }
             Ok(_) => {}
@@ -259,7 +274,11 @@ impl WrittenSettings {
             Some(Source::Flag) => format!("--{flag}"),
             Some(Source::Named(name)) => name.clone(),
             Some(Source::File(path)) => format!("{} in {}", key_of(&flag), path.display()),
-            None => return problem,
+            None if UNPREFIXED.contains(&problem.setting.as_str()) => return problem,
+            None => match format!("{PREFIX}{}", problem.setting) {
+                variable if by_variable().contains_key(&variable) => variable,
+                _ => return problem,
+            },
         };
         Problem { setting, ..problem }
     }
@@ -461,6 +480,15 @@ mod tests {
         assert_eq!(resolve(&["--worker-threads=2"], &[]).expect("valid").0.serving_threads, Some(2));
         let (settings, _) = resolve(&[], &[("HISTORY_AGE_MS", "0"), ("WORKER_THREADS", "3")]).expect("valid");
         assert_eq!((settings.history_age_ms, settings.serving_threads), (Some(0), Some(3)));
+    }
+
+    #[test]
+    fn a_setting_without_its_prefix_is_named_unless_it_is_set_otherwise() {
+        let variables =
+            [("JOIN", "http://a:1"), ("LEADER_PRIORITY", "2"), ("AUTOPILOT", "true"), ("HOME", "/")];
+        let (_, config) = resolve(&["--leader-priority=2"], &variables).expect("valid");
+        assert_eq!(config.ignored_variables, ["AUTOPILOT", "JOIN"]);
+        assert!(!config.joins && !config.autopilot);
     }
 
     #[test]

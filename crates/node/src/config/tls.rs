@@ -17,7 +17,7 @@ pub struct TlsSettings {
     #[arg(long, env = "BELLWETHER_CERT_FILE", value_name = "FILE")]
     pub cert_file: Option<PathBuf>,
 
-    /// The private key of CERT_FILE, in PEM
+    /// The private key of BELLWETHER_CERT_FILE, in PEM
     #[arg(long, env = "BELLWETHER_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
@@ -33,20 +33,20 @@ pub struct TlsSettings {
     #[arg(long, env = "BELLWETHER_CLIENT_CRL_FILE", value_name = "FILE")]
     pub client_crl_file: Option<PathBuf>,
 
-    /// The certificate for connections to other members, in PEM [default: CERT_FILE]
+    /// The certificate for connections to other members, in PEM [default: BELLWETHER_CERT_FILE]
     #[arg(long, env = "BELLWETHER_PEER_CERT_FILE", value_name = "FILE")]
     pub peer_cert_file: Option<PathBuf>,
 
-    /// The private key of PEER_CERT_FILE, in PEM
+    /// The private key of BELLWETHER_PEER_CERT_FILE, in PEM
     #[arg(long, env = "BELLWETHER_PEER_KEY_FILE", value_name = "FILE")]
     pub peer_key_file: Option<PathBuf>,
 
     /// Require a certificate from other members that was signed by one of these CAs and names their NODE_ID,
-    /// or their host. Without this setting, only CLUSTER_SECRET_FILE identifies members
+    /// or their host. Without this setting, only BELLWETHER_CLUSTER_SECRET_FILE identifies members
     #[arg(long, env = "BELLWETHER_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     pub peer_trusted_ca_file: Option<PathBuf>,
 
-    /// For compatibility with etcd. PEER_TRUSTED_CA_FILE alone has the same effect
+    /// For compatibility with etcd. BELLWETHER_PEER_TRUSTED_CA_FILE alone has the same effect
     #[arg(long, env = "BELLWETHER_PEER_CLIENT_CERT_AUTH", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
     pub peer_client_cert_auth: bool,
 
@@ -91,11 +91,11 @@ impl TlsSettings {
         ];
         for (setting, is_set, needed, is_there) in needs {
             if is_set && !is_there {
-                check.problem(setting, format!("this setting needs {needed}: set {needed}, too"));
+                check.problem(setting, format!("this setting needs BELLWETHER_{needed}: set that, too"));
             }
         }
         if self.auto_tls && cert.is_some() {
-            check.problem("AUTO_TLS", "CERT_FILE is set, too: use only one of them");
+            check.problem("AUTO_TLS", "BELLWETHER_CERT_FILE is set, too: use only one of them");
         }
         let own = cert.zip(key).or(self.auto_tls.then_some(auto));
         let to_members = peer_cert.zip(peer_key).or_else(|| own.clone());

@@ -128,7 +128,8 @@ impl Settings {
             (_, false) => check.value("PEERS", peer_urls(&self.peers)),
             (true, true) => check.value("JOIN", peer_urls(&self.join)),
             (false, true) => {
-                let why = "PEERS is for a new cluster and JOIN for a running one: set only one of them";
+                let why =
+                    "PEERS is for a new cluster and BELLWETHER_JOIN for a running one: set only one of them";
                 check.value("JOIN", Err(why.to_owned()))
             }
         };
@@ -181,7 +182,9 @@ impl Settings {
     fn pod(&self, name: &MemberName, advertise_url: Option<&str>) -> Result<super::Pod, String> {
         match self.peers.is_empty() && !self.joins() {
             true => super::Pod::of(name.as_str(), advertise_url),
-            false => Err("the StatefulSet names the other nodes: remove PEERS and JOIN".to_owned()),
+            false => {
+                Err("the StatefulSet names the other nodes: remove PEERS and BELLWETHER_JOIN".to_owned())
+            }
         }
     }
 
@@ -204,7 +207,7 @@ impl Settings {
         if self.heartbeat_ms > self.election_timeout_ms / 2 {
             let (heartbeat, timeout) = (self.heartbeat_ms, self.election_timeout_ms);
             let why = format!(
-                "{heartbeat} is too close to ELECTION_TIMEOUT_MS ({timeout}), so one lost heartbeat would start an \
+                "{heartbeat} is too close to BELLWETHER_ELECTION_TIMEOUT_MS ({timeout}), so one lost heartbeat would start an \
                  election; set it to a quarter of the timeout or less"
             );
             check.problem("HEARTBEAT_MS", why);
@@ -283,6 +286,7 @@ impl Settings {
             lab: self.lab,
             newest_format: BATCH_FORMAT,
             silent_format: FIRST_FORMAT,
+            ignored_variables: Vec::new(),
             supervisor: None,
         }
     }
@@ -357,7 +361,7 @@ fn check_schemes<'a>(
 ) {
     let (scheme, why) = match &tls.clients {
         Some(_) => ("https", "this node uses TLS, and the other nodes must use it, too: write"),
-        None => ("http", "this node does not use TLS: set CERT_FILE on all nodes, or write"),
+        None => ("http", "this node does not use TLS: set BELLWETHER_CERT_FILE on all nodes, or write"),
     };
     let named = peers.map(|url| ("PEERS", url)).chain(advertised.map(|url| ("ADVERTISE_URL", url)));
     for (setting, url) in named {

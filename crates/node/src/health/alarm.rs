@@ -39,7 +39,7 @@ impl Alarm {
         Self { at: committed, why, certain: true, others_lost_it: true }
     }
 
-    /// Like [`Alarm::differs`], but that majority has gone on with a copy of a member's directory.
+    #[deprecated(note = "a node that knows of a rollback reports a conflict instead")]
     pub fn differs_after_copy(at: LogId, majority: &[MemberName]) -> Self {
         let why = format!(
             "{}, which have gone on with an older copy of a data directory. This node probably has acknowledged writes that are missing in the cluster",

@@ -3,6 +3,7 @@
 //! Tasks of the node note a reason here, and the services look here before they answer:
 //!
 //! - The node has no cluster yet: it waits for other nodes.
+//! - The node has not compared its directory with its peers yet, or is held because of a conflict ([`Gate`]).
 //! - The node is draining: it stops soon.
 //! - The node has failed, and ends.
 //! - The node is in alarm: its data differs from the other members' data ([`Alarm`]).
@@ -19,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use bellwether_base::error::{Error, LeaderHint, Result};
+use bellwether_base::types::Role;
 use bellwether_raft::Consensus;
 use bellwether_raft::view::View;
 
@@ -29,8 +31,8 @@ pub use self::alarm::{Alarm, list};
 pub enum Exit {
     /// The node cannot continue. The text says why, and how to fix it.
     Failed(String),
-    /// The node gave up its founding set, or has found damage in its table. It must be started again with the
-    /// present content of its directory.
+    /// The node has left its cluster or its consensus, or has found damage in its table. It must be started again
+    /// with the present content of its directory.
     StartAfresh,
 }
 
@@ -40,7 +42,20 @@ impl Exit {
     }
 }
 
+/// Whether the arbiter lets this node serve clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// Only local reads, as without a leader.
+    Checking,
+    Open,
+    /// Only stale reads. The text says why, and what to do.
+    Held(String),
+}
+
+pub const CHECKING: &str = "no quorum: this node still compares its data with that of the other nodes";
+
 pub struct Health {
+    gate: RwLock<Gate>,
     /// The event that a node without a cluster waits for.
     waits_for: Mutex<String>,
     draining: AtomicBool,
@@ -56,6 +71,7 @@ impl Health {
     /// `alarm`: the alarm that the data directory remembers.
     pub fn new(alarm: Option<Alarm>) -> Self {
         Self {
+            gate: RwLock::new(Gate::Checking),
             waits_for: Mutex::new("starting".to_owned()),
             draining: AtomicBool::new(false),
             failure: Mutex::new(None),
@@ -72,7 +88,40 @@ impl Health {
 
     /// The event that this node waits for, or waited for before it had a cluster.
     pub fn waits_for(&self) -> String {
-        self.waits_for.lock().clone()
+        self.why_held().unwrap_or_else(|| self.waits_for.lock().clone())
+    }
+
+    pub fn set_gate(&self, gate: Gate) {
+        *self.gate.write() = gate;
+    }
+
+    pub fn is_open(&self) -> bool {
+        *self.gate.read() == Gate::Open
+    }
+
+    pub fn is_held(&self) -> bool {
+        matches!(*self.gate.read(), Gate::Held(_))
+    }
+
+    pub fn why_held(&self) -> Option<String> {
+        match &*self.gate.read() {
+            Gate::Held(why) => Some(why.clone()),
+            Gate::Checking | Gate::Open => None,
+        }
+    }
+
+    pub fn require_not_held(&self) -> Result<()> {
+        self.why_held().map_or(Ok(()), |why| Err(Error::NotReady { why }))
+    }
+
+    /// Returns an error unless this node may answer for its whole cluster. A caller that waits for a leader also
+    /// waits for the first comparison.
+    pub fn require_open(&self, role: Role) -> Result<()> {
+        match &*self.gate.read() {
+            Gate::Open => Ok(()),
+            Gate::Checking => Err(Error::NoQuorum { role, why: CHECKING.to_owned() }),
+            Gate::Held(why) => Err(Error::NotReady { why: why.clone() }),
+        }
     }
 
     /// The error for a request that needs a cluster.

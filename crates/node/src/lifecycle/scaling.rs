@@ -3,8 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use crate::membership::identity::{Identity, Membership};
-use crate::{Node, data_dir};
+use crate::Node;
+use crate::membership::directory::departure;
+use crate::membership::directory::identity::{Identity, Membership};
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::peer::Unfit;
@@ -19,21 +20,19 @@ impl Node {
     /// Whether the directory has the data of a member, which needs no peers to start.
     pub fn has_member(disk: &dyn Disk) -> bool {
         // The start explains an identity that cannot be read.
-        Identity::read(disk).map_or(true, |identity| identity.is_some_and(|it| it.begun().is_some()))
+        let is_member = |identity: Identity| identity.begun().is_some() && !identity.is_departing();
+        Identity::read(disk).map_or(true, |identity| identity.is_some_and(is_member))
     }
 
     /// If the directory is that of a removed member, moves its files into a subdirectory, so that a new member can
     /// start there. Returns whether it did.
     pub fn set_aside_if_removed(disk: &dyn Disk) -> io::Result<bool> {
-        let Ok(Some(Identity { membership: Membership::Removed { member, .. }, .. })) = Identity::read(disk)
+        let Ok(Some(removed @ Identity { membership: Membership::Removed { .. }, .. })) =
+            Identity::read(disk)
         else {
             return Ok(false);
         };
-        let place = format!("removed-{member}");
-        data_dir::move_into(disk, &place)?;
-        tracing::warn!(
-            "this directory had a member that was removed. Its data is now in DATA_DIR/{place}, which you can delete once this node is ready"
-        );
+        departure::replace_member(disk, removed)?;
         Ok(true)
     }
 

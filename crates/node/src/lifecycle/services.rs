@@ -17,10 +17,9 @@ use crate::leases::Leases;
 use crate::maintenance::compaction;
 use crate::maintenance::disk::DiskSpace;
 use crate::maintenance::state_check::{Checks, StateComparer};
-use crate::membership::addresses::{self, Locator};
+use crate::membership::boots::register::{Progress, Registration};
 use crate::membership::changes::Members;
-use crate::membership::register::{Progress, Registration};
-use crate::membership::runs::Runs;
+use crate::membership::discovery::addresses::{self, Locator};
 use crate::peers::{Running, watch_refusals};
 use crate::reads::ClusterReads;
 use crate::vitals::applying;
@@ -44,7 +43,10 @@ impl Node {
         };
 
         let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
-        let runs = Runs::load(world.disk.clone()).map_err(Exit::failed)?;
+        match had_cluster {
+            true => self.shared.guard.until_unfenced().await?,
+            false => self.shared.guard.note_new_cluster(),
+        }
         let started = self.start_consensus(cluster, me).await;
         let (consensus, refusals) = started.map_err(Exit::failed)?;
 
@@ -72,9 +74,8 @@ impl Node {
         self.shared.reads.join(reads.clone());
         let leader_transfer =
             Arc::new(LeaderTransfer { consensus: consensus.clone(), writes: writes.clone() });
-        let registration = self.register(consensus.clone(), versions.clone(), runs, is_first_run, tasks);
+        let registration = self.register(consensus.clone(), versions.clone(), is_first_run, tasks);
         let comparer = self.compare_states(&registration, clocks, tasks);
-        tasks.spawn(comparer.clone().compare_after_copies(registration.copy_let_in.clone(), writes.clone()));
         tasks.spawn(leader_transfer.clone().give_way(health.clone()));
         let (moves, planned_moves) = tokio::sync::mpsc::channel(1);
         tasks.spawn(leader_transfer.clone().make_moves(planned_moves));
@@ -148,6 +149,7 @@ impl Node {
                 .vote()
                 .map_or(0, |vote| vote.term)
                 .max(store.applied().last.map_or(0, |last| last.term)),
+            log_end: self.shared.guard.log_end,
             url: config.own_url(),
             client_urls: config.listeners.client_urls.clone(),
             name: config.name.clone(),
@@ -205,28 +207,26 @@ impl Node {
         &self,
         consensus: Consensus,
         versions: Arc<Versions>,
-        runs: Runs,
         is_first_run: bool,
         tasks: &mut Tasks,
     ) -> Arc<Registration> {
-        let Shared { local, log, store, health, .. } = &*self.shared;
-        let (local, log, store, health) = (local.clone(), log.clone(), store.clone(), health.clone());
-        let (unnamed, copy_let_in, progress) =
-            (Mutex::default(), Arc::default(), Progress::new(is_first_run, &log));
-        consensus.addresses().set_client_urls(runs.client_urls());
-        let locator = Arc::new(Locator { local: local.clone(), consensus: consensus.clone(), unnamed });
+        let Shared { local, guard, log, store, health, .. } = &*self.shared;
+        consensus.addresses().set_client_urls(guard.boots.client_urls());
+        let locator =
+            Locator { local: local.clone(), consensus: consensus.clone(), unnamed: Mutex::default() };
+        let locator = Arc::new(locator);
         let looking = locator.clone().look_for_silent();
         let start = Registration {
-            local,
+            local: local.clone(),
             consensus,
             locator,
-            log,
-            store,
-            runs: Arc::new(runs),
+            log: log.clone(),
+            store: store.clone(),
+            boots: guard.boots.clone(),
             versions,
-            health,
-            progress,
-            copy_let_in,
+            health: health.clone(),
+            progress: Progress::new(is_first_run, log),
+            guard: guard.clone(),
         };
         let registration = Arc::new(start);
         tasks.spawn(registration.clone().keep_registering());

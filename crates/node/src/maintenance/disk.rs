@@ -82,7 +82,7 @@ impl DiskSpace {
             let full = !self.health.quota_allows(self.config.max_request_bytes);
             match (std::mem::replace(&mut was_full, full), full) {
                 (false, true) => tracing::error!(
-                    "the store has {bytes} bytes, and QUOTA_BACKEND_BYTES is {quota}: writes that do not fit are refused. Delete keys and compact, or raise the quota"
+                    "the store has {bytes} bytes, and BELLWETHER_QUOTA_BACKEND_BYTES is {quota}: writes that do not fit are refused. Delete keys and compact, or raise the quota"
                 ),
                 (true, false) => tracing::info!("the store has enough room below its quota again"),
                 _ => {}

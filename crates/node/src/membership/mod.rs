@@ -1,34 +1,22 @@
 //! Who belongs to the cluster, and who this node is in it.
 //!
-//! - `bootstrap` founds the cluster or finds it, and `join` lets a node with an empty directory in.
-//! - `changes` lists the members and changes them: for operators, and by itself.
-//! - `directory` finds out what a data directory holds, and whether a node may use it.
-//! - `identity` is the record that a data directory has of itself. With `hello`, nodes ask each other who they
-//!   are, and `refused` finds out why a peer does not answer.
-//! - `addresses` finds members that have moved.
-//! - `register` tells every member about each start, and `admission` refuses copies of a directory. `runs` remembers
-//!   the last start of each member. `small_files` writes such records while the node runs.
-//! - `repair` gets a new table from another member, if the directory's own is damaged.
-//! - `restore` founds a cluster with the content of a backup, and `takeover` with the data of a stopped etcd.
-//!   `survivors` reads the directories of a cluster without a majority.
+//! One pure type, the [`arbiter::Arbiter`], decides whether this node bootstraps, joins, serves, waits or stops. The
+//! other modules collect its evidence and carry out its decisions:
+//!
+//! - `directory`: the contents of a data directory, and how they are restored, repaired, salvaged or set aside;
+//! - `discovery`: asks other nodes who they are, and finds members that have moved;
+//! - `bootstrap`: gives a node without a cluster one, and `takeover` does so with the data of a stopped etcd;
+//! - `guard`: compares a member with its peers, before it serves and whenever one of them is in doubt;
+//! - `boots`: records each start with the other members, which exposes older copies of a directory;
+//! - `changes`: adds, promotes and removes members, on the leader.
 
-pub mod addresses;
-mod admission;
+pub mod arbiter;
+pub mod boots;
 pub mod bootstrap;
 pub mod changes;
 pub mod directory;
-pub mod hello;
-mod hello_times;
-pub mod identity;
-pub mod join;
-mod refused;
-pub mod register;
-pub mod repair;
-pub mod restore;
-pub mod runs;
-mod small_files;
-mod steps;
-pub mod survivors;
+pub mod discovery;
+pub mod guard;
 pub mod takeover;
 
 use bellwether_base::error::invalid;

@@ -99,6 +99,9 @@ impl Reads {
     async fn wait_once(&self, options: ReadOptions) -> Result<()> {
         let ReadOptions { consistency, min_revision, timeout, .. } = options;
         self.health.require_sound()?;
+        if consistency != Consistency::Stale {
+            self.health.require_not_held()?;
+        }
         let recovered = self.cluster.get().is_some_and(|cluster| cluster.may_serve());
         let local = matches!(consistency, Consistency::Local | Consistency::Serializable);
         if local && recovered && min_revision.is_none() {
@@ -164,6 +167,9 @@ impl Reads {
     /// result is the time on the lease clock, read after the call began.
     async fn wait_for_read_index(&self, deadline: Instant) -> Result<u64> {
         let cluster = self.cluster()?;
+        if !self.health.is_open() {
+            self.health.require_open(cluster.consensus.role())?;
+        }
         let timed_out = |why: &str| {
             self.metrics.counts.slow_read_indexes.inc();
             Error::ReadTimeout { why: why.to_owned() }

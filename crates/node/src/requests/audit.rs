@@ -129,7 +129,7 @@ impl Writer {
             (Err(error), false) => tracing::error!(
                 target: TARGET,
                 %error,
-                "Cannot write the audit log, so records wait in memory: free some space, or repair AUDIT_LOG_FILE"
+                "Cannot write the audit log, so records wait in memory: free some space, or repair BELLWETHER_AUDIT_LOG_FILE"
             ),
             (Ok(()), true) => tracing::info!(target: TARGET, "Writing the audit log again"),
             _ => {}
@@ -157,7 +157,7 @@ impl AuditLog {
         let advice = |error: io::Error| {
             io::Error::new(
                 error.kind(),
-                format!("AUDIT_LOG_FILE: {error}; choose a file in a writable directory"),
+                format!("BELLWETHER_AUDIT_LOG_FILE: {error}; choose a file in a writable directory"),
             )
         };
         let file = LineFile::open(path).map_err(advice)?;
@@ -198,7 +198,7 @@ impl AuditLog {
             let is_first_drop = waiting.unreported == 1;
             drop(waiting);
             if is_first_drop {
-                tracing::error!(target: TARGET, "Dropping audit records, because too many wait for AUDIT_LOG_FILE");
+                tracing::error!(target: TARGET, "Dropping audit records, because too many wait for BELLWETHER_AUDIT_LOG_FILE");
             }
         }
         if finished.request.subject.is_some() {
@@ -246,7 +246,7 @@ impl AuditLog {
             waiting.mark("stop", None);
         }
         if tokio::time::timeout(CLOSE_TIMEOUT, self.write()).await != Ok(0) {
-            tracing::error!(target: TARGET, "The last audit records are lost: AUDIT_LOG_FILE cannot be written");
+            tracing::error!(target: TARGET, "The last audit records are lost: BELLWETHER_AUDIT_LOG_FILE cannot be written");
         }
     }
 }

@@ -68,7 +68,7 @@ impl Session {
 
     /// The facts that need no permission of their own, like [`Session::status`].
     pub fn measurements(&self) -> Facts {
-        let (node, status, stats) = (self.node(), self.status(), self.stats());
+        let (node, status, stats) = (self.node(), self.status_as_replica(), self.stats());
         let (config, vitals, recent) = (&node.config, &node.vitals, &node.vitals.recent);
         let consensus = self.running().map(|running| &running.consensus);
         let view = consensus.map(|consensus| consensus.view());
@@ -92,6 +92,8 @@ impl Session {
             leader_id: status.leader.as_ref().map(ToString::to_string),
             term: status.term,
             not_ready: status.not_ready.clone(),
+            conflict: node.guard.conflict(),
+            ignored_variables: config.ignored_variables.clone(),
             warning: status.warning.clone(),
             in_alarm: status.in_alarm,
             alarms: alarms.into_iter().map(str::to_owned).collect(),

@@ -91,6 +91,17 @@ impl Session {
         node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
     }
 
+    /// Ends a conflict for this node by keeping the data of the node `keep`. With `recovers`, that node starts a new
+    /// cluster. Returns whether this node sets its data aside.
+    pub async fn resolve(&self, keep: &str, recovers: bool) -> Result<bool> {
+        let mut tracked = self.track_long("resolve", Kind::Write);
+        tracked.authorize(Access::Root)?;
+        let consensus = self.running().map(|running| &running.consensus);
+        let resolved = tracked.finish_with(self.node().guard.resolve(consensus, keep, recovers).await);
+        self.note(format_args!("the conflict is resolved in favour of {keep:?}"), &resolved);
+        resolved
+    }
+
     /// Returns the time since the start of this process, or of this node in a simulation.
     pub fn uptime(&self) -> Duration {
         self.node().started.elapsed()

@@ -35,7 +35,7 @@ impl Session {
     pub fn observe(&self) -> Result<Observation> {
         self.authorize("events", Access::Login)?;
         let view = self.running().map(|running| running.consensus.view());
-        Ok(Observation { status: self.status(), view, log: self.node().log.tail(LOG_TAIL) })
+        Ok(Observation { status: self.status_as_replica(), view, log: self.node().log.tail(LOG_TAIL) })
     }
 
     /// Returns the events after the first `seen` ones, and the number of all events so far.

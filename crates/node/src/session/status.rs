@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 
-use crate::health::no_leader;
+use crate::health::{CHECKING, no_leader};
 use crate::membership::changes::MemberStatus;
 use crate::vitals::applying::STOPPED;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
@@ -114,6 +114,11 @@ impl Session {
         self.status_as(Duty::Voter)
     }
 
+    /// Like [`Session::status`], but a learner that is meant to stay one counts as ready.
+    pub fn status_as_replica(&self) -> Status {
+        self.status_as(Duty::Replica)
+    }
+
     /// Why this node is not ready as a read replica, unless it is. Unlike [`Status::not_ready`], it accepts a learner.
     pub fn not_ready_as_replica(&self) -> Option<String> {
         self.status_as(Duty::Replica).not_ready
@@ -167,6 +172,9 @@ impl Session {
         if let Some(alarm) = health.alarm() {
             return Some(format!("ALARM: {alarm}"));
         }
+        if let Some(why) = health.why_held() {
+            return Some(why);
+        }
         if self.store().applied().alarms.all().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return Some(CORRUPT.to_owned());
         }
@@ -193,6 +201,9 @@ impl Session {
         }
         if view.leader.is_none() {
             return Some(no_leader(view));
+        }
+        if !health.is_open() {
+            return Some(CHECKING.to_owned());
         }
         if health.has_stopped_applying() {
             return Some(STOPPED.to_owned());

@@ -90,7 +90,8 @@ impl Tokens {
     /// Makes a token for a user who logged in at this revision of the users.
     pub fn make(&self, name: &str, revision: u64, users: &Users, now_ms: u64) -> Result<String> {
         if let Some(jwt) = &self.jwt {
-            let why = "this node has no private key for tokens: set priv-key in AUTH_TOKEN".to_owned();
+            let why =
+                "this node has no private key for tokens: set priv-key in BELLWETHER_AUTH_TOKEN".to_owned();
             return jwt.sign(name.to_owned(), revision, now_ms).ok_or(Error::Failed { why });
         }
         let ticket = Ticket { name: name.to_owned(), revision, issued_ms: now_ms };

@@ -36,6 +36,9 @@ pub enum WatchEvent {
 impl Session {
     /// The error for [`Ended::Stopping`].
     pub fn why_watches_stop(&self) -> Error {
+        if let Err(held) = self.node().health.require_not_held() {
+            return held;
+        }
         match self.node().health.has_stopped_applying() {
             true => Error::NotReady { why: format!("{STOPPED}: watch on another node") },
             false => Error::Stopping,

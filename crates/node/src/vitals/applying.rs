@@ -48,6 +48,7 @@ impl Progress {
 /// Runs until the node stops. `delay` is the one that the settings add to replication on purpose.
 pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, delay: Duration) {
     let mut progress = Progress::default();
+    let mut is_suspended = false;
     loop {
         tokio::time::sleep(LOOK).await;
         let view = consensus.view();
@@ -60,10 +61,14 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
         // A node without a leader is not ready anyway, and clients of etcd choose whether their watches end then.
         let committed = if view.leader.is_some() || progress.has_stopped { committed } else { applied };
         let has_stopped = progress.look(applied, committed, patience);
+        // The watchers of a held node would wait in vain, too.
+        let suspends = has_stopped || health.is_held();
+        if std::mem::replace(&mut is_suspended, suspends) != suspends {
+            watching.suspend(suspends);
+        }
         if health.set_stopped_applying(has_stopped) == has_stopped {
             continue;
         }
-        watching.suspend(has_stopped);
         match has_stopped {
             // A snapshot has lines of its own, and is no fault.
             true if consensus.receiving().is_some() => {}

@@ -25,7 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::membership::register::Registration;
+use crate::membership::boots::register::Registration;
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::{Workers, World, process};
 use bellwether_base::metrics::Metrics;
@@ -94,7 +94,7 @@ impl Vitals {
 
     /// Must run on a serving thread, which stands for all of them.
     pub async fn keep_measuring(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
-        let Registration { consensus, log, store, runs, .. } = &*registration;
+        let Registration { consensus, log, store, boots: runs, .. } = &*registration;
         let (mut awake_since, mut stall, mut led_term) = (Instant::now(), Duration::ZERO, None);
         loop {
             let sample = self.sample(consensus, &metrics);

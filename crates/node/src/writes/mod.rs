@@ -121,6 +121,11 @@ impl Writes {
         };
         let mut done = done.map_err(count_failure)?;
 
+        // Another cluster may serve from the moment at which this node is held.
+        if let Some(why) = self.health.why_held() {
+            return Err(count_failure(Error::Unknown { why }));
+        }
+
         // If another member leads, that member has already waited for all voters.
         if ack == Ack::All && done.leader == self.name {
             done.acked = self.on_every_voter(done.at, deadline).await.map_err(count_failure)?;
@@ -132,6 +137,7 @@ impl Writes {
     fn check_writable(&self, request: &WriteRequest) -> Result<()> {
         let Self { consensus, store, versions, .. } = self;
         self.health.require_sound()?;
+        self.health.require_not_held()?;
         if self.health.is_draining() {
             return Err(Error::Stopping);
         }
@@ -144,6 +150,7 @@ impl Writes {
             }
             Leadership::Other(_) | Leadership::Unknown => return Err(not_leader(consensus)),
         }
+        self.health.require_open(Role::Leader)?;
         versions.require_readable_by_all(&request.commands, store, consensus)?;
         if self.health.has_no_space() && request.grows() {
             return Err(Error::DiskFull);

@@ -76,9 +76,9 @@ impl fmt::Display for Reason {
             Reason::OnlyVoter => f.write_str("it is the only voter"),
             Reason::Operator => f.write_str("an operator chose it, which stands until it fails or restarts"),
             Reason::HighestName => f.write_str("it has the highest name of the voters that can lead"),
-            Reason::LastResort => f.write_str("no voter with a LEADER_PRIORITY above 0 can lead"),
+            Reason::LastResort => f.write_str("no voter with a BELLWETHER_LEADER_PRIORITY above 0 can lead"),
             Reason::Priority(mine) => {
-                write!(f, "no voter that can lead has a higher LEADER_PRIORITY than its {mine}")
+                write!(f, "no voter that can lead has a higher BELLWETHER_LEADER_PRIORITY than its {mine}")
             }
             Reason::Distance(mine) => write!(f, "it is nearest to a majority, at {} ms", mine.as_millis()),
             Reason::Handover => f.write_str("the previous leader handed over to it"),

@@ -74,7 +74,7 @@ impl fmt::Display for Advantage {
                 f.write_str("because it is in the last leader's site, and as near to a majority")
             }
             Advantage::Priority { its, mine } => {
-                write!(f, "because its LEADER_PRIORITY is {its}, and this node's is {mine}")
+                write!(f, "because its BELLWETHER_LEADER_PRIORITY is {its}, and this node's is {mine}")
             }
             Advantage::Distance { its, mine } => {
                 write!(

@@ -31,7 +31,8 @@ impl Policy {
 
     /// The reason why an operator cannot move the leadership, if there is one.
     pub(super) fn forbids_transfer(self) -> Option<&'static str> {
-        let why = "with ELECTION=highest-id the highest name leads: it would take the leadership back";
+        let why =
+            "with BELLWETHER_ELECTION=highest-id the highest name leads: it would take the leadership back";
         self.is_bully().then_some(why)
     }
 

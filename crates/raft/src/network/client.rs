@@ -19,7 +19,7 @@ use tonic::Response;
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::peer as pb;
-use bellwether_base::types::{LogId, MemberId};
+use bellwether_base::types::{LogId, LogIndex, MemberId};
 use bellwether_wal::Log;
 
 use super::super::election::Grant;
@@ -91,13 +91,18 @@ pub(super) fn broken(why: impl ToString) -> RpcError {
     RPCError::Network(NetworkError::from_string(why))
 }
 
-pub(super) fn append_to_pb(request: AppendRequest, header: Option<pb::Header>) -> pb::AppendRequest {
+pub(super) fn append_to_pb(
+    request: AppendRequest,
+    header: Option<pb::Header>,
+    applied: LogIndex,
+) -> pb::AppendRequest {
     pb::AppendRequest {
         header,
         vote: Some(vote_to_pb(&request.vote)),
         prev: request.prev_log_id.map(log_id_to_pb),
         entries: request.entries.into_iter().map(entry_to_pb).collect(),
         commit: request.leader_commit.map(log_id_to_pb),
+        applied,
     }
 }
 

@@ -43,6 +43,7 @@ fn decode(bytes: &[u8]) {
 
 fn valid_messages() -> Vec<Vec<u8>> {
     let header = Some(pb::Header {
+        log_end: Some(0),
         cluster: 1,
         from: 2,
         to: 3,
@@ -73,6 +74,7 @@ fn valid_messages() -> Vec<Vec<u8>> {
     ];
     let entries = (7..).zip(payloads).map(|(n, payload)| pb::Entry { id: at(n), payload: Some(payload) });
     let append = pb::AppendRequest {
+        applied: 0,
         header: header.clone(),
         vote,
         prev: at(6),

@@ -71,7 +71,7 @@ async fn send_one(peer: &Peer, request: AppendRequest) -> AppendResult {
     peer.may_lead().map_err(unreachable)?;
     peer.sent().note(MessageKind::Heartbeat);
     let term = request.vote.leader_id.term;
-    let question = Question::Heartbeat(append_to_pb(request, None));
+    let question = Question::Heartbeat(append_to_pb(request, None, peer.own_applied()));
     let sent = Instant::now();
     let answer = peer.request(peer.timing().answer(), |control| control.ask(question.clone())).await;
     match answer.map_err(unreachable)? {

@@ -77,7 +77,8 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
     loop {
         let candidacy = (lane == Lane::Control).then(|| consensus.candidacy()).flatten();
         let time_ms = if lane == Lane::Control { consensus.inner.clock.now_ms() } else { 0 };
-        let pinged = ping(peer, lane, Ping { candidacy, time_ms, ..Ping::default() }).await;
+        let applied = peer.own_applied();
+        let pinged = ping(peer, lane, Ping { candidacy, time_ms, applied, ..Ping::default() }).await;
         if lane != Lane::Control {
             tokio::time::sleep(DATA_PAUSE).await;
             continue;

@@ -9,14 +9,14 @@ pub(super) mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -78,6 +78,8 @@ struct Common {
     election: SharedElection,
     refusals: mpsc::UnboundedSender<PeerRefusal>,
     returned: mpsc::UnboundedSender<MemberId>,
+    /// The last entry that this node has applied. Set before the engine starts.
+    applied: OnceLock<watch::Receiver<Option<LogId>>>,
 }
 
 /// Another member.
@@ -211,6 +213,12 @@ impl Peer {
                 Err(late())
             }
         }
+    }
+
+    /// The last entry that this node has applied, or 0. Its messages name it, so that the peer can tell if this node
+    /// returns with an older copy of its directory.
+    pub(super) fn own_applied(&self) -> LogIndex {
+        self.common.applied.get().and_then(|applied| *applied.borrow()).map_or(0, |applied| applied.index)
     }
 
     pub fn header(&self) -> Header {
@@ -468,9 +476,14 @@ impl PeerPool {
             election,
             refusals,
             returned,
+            applied: OnceLock::new(),
         };
         let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
         (pool, PeerNews { refusals: refused, returned: returns })
+    }
+
+    pub(crate) fn report_applied(&self, applied: watch::Receiver<Option<LogId>>) {
+        assert!(self.common.applied.set(applied).is_ok(), "a pool serves one state machine");
     }
 
     /// Connects to all members again, for example with a new certificate. Members that no longer trust the

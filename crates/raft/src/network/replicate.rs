@@ -78,7 +78,7 @@ where
             message
         };
         let mut timer = Timer::default();
-        yield noted(append_to_pb(first, Some(peer.header())));
+        yield noted(append_to_pb(first, Some(peer.header()), peer.own_applied()));
         while let Some(mut request) = rest.next().await {
             let until = Instant::now() + COMMIT_DELAY;
             while request.entries.is_empty()
@@ -86,7 +86,7 @@ where
             {
                 request = later;
             }
-            yield noted(append_to_pb(request, None));
+            yield noted(append_to_pb(request, None, peer.own_applied()));
         }
     }
 }

@@ -44,7 +44,8 @@ pub async fn check_host(config: &Config, needs_addresses: bool) -> anyhow::Resul
 
     let audit = config.audit_log_file.as_deref().filter(|file| !LineFile::is_stream(file));
     let secret = config.cluster_secret_file.as_deref().filter(|file| !file.exists());
-    for (setting, file) in [("AUDIT_LOG_FILE", audit), ("CLUSTER_SECRET_FILE", secret)] {
+    for (setting, file) in [("BELLWETHER_AUDIT_LOG_FILE", audit), ("BELLWETHER_CLUSTER_SECRET_FILE", secret)]
+    {
         let Some(file) = file else { continue };
         check_file(file, dir).with_context(|| format!("{setting}: cannot write to {}", file.display()))?;
     }

@@ -34,7 +34,10 @@ pub fn check_files(config: &Config) -> anyhow::Result<()> {
         if !matches!(file.try_exists(), Ok(false)) {
             secret_in(file)?;
         } else if !dir.is_dir() && !config.data_dir.starts_with(dir) {
-            anyhow::bail!("cannot create CLUSTER_SECRET_FILE {}: its directory is missing", file.display());
+            anyhow::bail!(
+                "cannot create BELLWETHER_CLUSTER_SECRET_FILE {}: its directory is missing",
+                file.display()
+            );
         }
     }
     if !config.tls.is_auto {
@@ -54,7 +57,7 @@ fn tokens(config: &Config) -> anyhow::Result<Option<Jwt>> {
 /// several nodes share the directory, only one of them creates the file.
 fn secret_in(file: &Path) -> anyhow::Result<Secret> {
     let failed = |error: io::Error| {
-        anyhow::anyhow!("cannot read or create CLUSTER_SECRET_FILE {}: {error}", file.display())
+        anyhow::anyhow!("cannot read or create BELLWETHER_CLUSTER_SECRET_FILE {}: {error}", file.display())
     };
     if let Err(error) = fs::metadata(file) {
         if error.kind() != io::ErrorKind::NotFound {
@@ -73,7 +76,7 @@ fn secret_in(file: &Path) -> anyhow::Result<Secret> {
     let secret = secret.trim_ascii();
     anyhow::ensure!(
         secret.len() >= MIN_SECRET_BYTES,
-        "CLUSTER_SECRET_FILE {}: a secret of {} bytes is too short; use at least {MIN_SECRET_BYTES} bytes, or delete the file, so that the node creates a new one",
+        "BELLWETHER_CLUSTER_SECRET_FILE {}: a secret of {} bytes is too short; use at least {MIN_SECRET_BYTES} bytes, or delete the file, so that the node creates a new one",
         file.display(),
         secret.len()
     );

@@ -3,7 +3,8 @@
 //! A pod cannot tell a restart from a scale-down, nor a new cluster from a lost volume, but the size of its set can:
 //!
 //! - A pod without data asks all other pods of the set. It joins a cluster that any of them has, and founds one only
-//!   when all of them have answered that they have none, and no pod beyond the size has left a volume behind.
+//!   when all of them have answered that they have none, and no pod beyond the size has left a volume behind. This
+//!   module only turns the set into settings: the node's arbiter decides, as it does with `PEERS`.
 //! - A pod that is stopped while its ordinal is beyond the size removes itself first. It votes until that is
 //!   committed, so even three nodes can become one.
 //! - The leader removes such pods if they do not answer, because a pod that was down has not removed itself.
@@ -110,9 +111,9 @@ async fn size(pod: &Pod, patience: Duration) -> anyhow::Result<u32> {
 
 /// Fills in the peers for a start, and makes room in the directory of a removed member.
 pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()> {
-    const NEEDS_API: &str = "a pod without data needs the Kubernetes API (FOLLOW_STATEFUL_SET)";
+    const NEEDS_API: &str = "a pod without data needs the Kubernetes API (BELLWETHER_FOLLOW_STATEFUL_SET)";
     let Some(pod) = &config.pod else { return Ok(()) };
-    let was_removed = Node::set_aside_if_removed(disk)?;
+    Node::set_aside_if_removed(disk)?;
     let has_member = Node::has_member(disk);
     let size = match has_member {
         true => size(pod, Duration::ZERO).await.unwrap_or(0),
@@ -120,7 +121,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
     };
     config.peers = pod.peers(size.min(MAX_SIZE));
     // The other founders would not ask a pod that is about to be deleted.
-    config.joins = was_removed || pod.ordinal >= size;
+    config.joins = pod.ordinal >= size;
     if has_member || config.joins {
         return Ok(());
     }

@@ -120,7 +120,9 @@ async fn identify<A: Application>(
             return Err(stranger("this address is for clients: PEERS must name the addresses for members"));
         }
         (Greeting::Member, None) if tls.is_some() => {
-            return Err(stranger("members must use TLS: set PEER_CERT_FILE or CERT_FILE on every node"));
+            return Err(stranger(
+                "members must use TLS: set BELLWETHER_PEER_CERT_FILE or BELLWETHER_CERT_FILE on every node",
+            ));
         }
         (Greeting::Member, Some(false)) | (Greeting::Http1 | Greeting::Http2, Some(true)) => {
             return Err(stranger(

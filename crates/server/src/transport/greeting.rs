@@ -21,7 +21,7 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The reply to a client that tries TLS on a port without TLS. Most clients only report that this is not TLS;
 /// Go's clients show the text.
-const NO_TLS_HERE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n{\"error\":\"This port speaks no TLS\",\"hint\":\"write http:// instead of https://, or start the node with CERT_FILE\"}\n";
+const NO_TLS_HERE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n{\"error\":\"This port speaks no TLS\",\"hint\":\"write http:// instead of https://, or start the node with BELLWETHER_CERT_FILE\"}\n";
 
 /// The kind of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -78,6 +78,25 @@ impl<R: ReadAt> BackupFile<R> {
         backup.users().map(|_| backup)
     }
 
+    /// A number that is equal for equal backups, and is never 0.
+    pub fn digest(&self) -> io::Result<u64> {
+        let file = self.reader.file();
+        let end = file.bytes()?;
+        // The hash at the end stands for the whole file, and a restore verifies it.
+        let mut at = if self.has_hash { end - HASH_BYTES as u64 } else { 0 };
+
+        let mut hasher = digest::Context::new(&digest::SHA256);
+        let mut part = vec![0; HASH_STEP];
+        while at < end {
+            let step = (end - at).min(HASH_STEP as u64) as usize;
+            file.read_at(at, &mut part[..step])?;
+            hasher.update(&part[..step]);
+            at += step as u64;
+        }
+        let first = hasher.finish().as_ref().first_chunk().copied().expect("a hash has 32 bytes");
+        Ok(u64::from_le_bytes(first).max(1))
+    }
+
     /// Reads the backup without restoring it.
     pub fn look(&self, workers: &Workers) -> io::Result<Restored>
     where

@@ -195,7 +195,7 @@ fn provider(suites: &[String]) -> Result<Arc<CryptoProvider>, String> {
     let means =
         |chosen: &str, suite: &str| HASHES.iter().any(|hash| suite.strip_suffix(hash) == Some(chosen));
     if let Some(unknown) = suites.iter().find(|chosen| !known.iter().any(|suite| means(chosen, suite))) {
-        return Err(format!("CIPHER_SUITES: {unknown:?} is not one of {}", known.join(", ")));
+        return Err(format!("BELLWETHER_CIPHER_SUITES: {unknown:?} is not one of {}", known.join(", ")));
     }
     let is_chosen = |suite: &SupportedCipherSuite| suites.iter().any(|chosen| means(chosen, name(suite)));
     if !suites.is_empty() {

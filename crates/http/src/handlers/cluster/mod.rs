@@ -1,6 +1,7 @@
-//! The work of operators: members, the leader, backups and hashes.
+//! The work of operators: members, the leader, conflicts, backups and hashes.
 
 pub mod leader;
 pub mod members;
+pub mod resolve;
 pub mod snapshot;
 pub mod state_hash;

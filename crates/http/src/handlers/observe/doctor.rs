@@ -139,6 +139,9 @@ fn parse(text: &[u8]) -> Result<Question, String> {
     let Survey { facts, outdated, unanswered, .. } = &question.survey;
     let lists =
         facts.iter().flat_map(|facts| [facts.members.len(), facts.settings.len(), facts.alarms.len()]);
+    let sides = facts.iter().filter_map(|facts| facts.conflict.as_ref()).map(|conflict| &conflict.sides);
+    let lists =
+        lists.chain(sides.flat_map(|sides| sides.iter().map(|side| side.nodes.len()).chain([sides.len()])));
     match lists.chain([facts.len(), outdated.len(), unanswered.len()]).all(|length| length <= MAX_NODES) {
         true => Ok(question),
         false => Err(format!("a list has more than {MAX_NODES} items")),

@@ -51,7 +51,7 @@ pub struct ReadyReply<'a> {
 pub const OPENING: &str =
     "this node still reads its data or repairs it, which takes minutes for a large store";
 /// The answer of a node with little room left. The node is ready, because reads and deletes still work.
-const NO_ROOM: &str = "writes that grow the data may be refused: the free disk space is below MIN_FREE_BYTES, or the store has nearly reached QUOTA_BACKEND_BYTES";
+const NO_ROOM: &str = "writes that grow the data may be refused: the free disk space is below BELLWETHER_MIN_FREE_BYTES, or the store has nearly reached BELLWETHER_QUOTA_BACKEND_BYTES";
 const NO_SPACE_ALARM: &str =
     "the alarm NOSPACE refuses writes that grow the data: `bellwether alarm disarm` clears it";
 

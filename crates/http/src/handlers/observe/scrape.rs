@@ -66,7 +66,7 @@ impl fmt::Debug for Figures {
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
-        encode(&self.0.status(), &self.0.stats(), encoder)?;
+        encode(&self.0.status_as_replica(), &self.0.stats(), encoder)?;
         scrape_facts::encode(&self.0.measurements(), encoder)?;
         gauge(encoder, "bellwether_log_disk_bytes", "Bytes of the log on disk", self.0.log_disk_bytes())?;
         let lost = ConstCounter::new(self.0.lost_audit_records());

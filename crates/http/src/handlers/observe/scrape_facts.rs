@@ -48,7 +48,28 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
     let lags = members.map(|(labels, member)| (labels, seconds(member.lag_ms as f64)));
     let help = "On the leader: the age of the oldest entry that the member lacks, up to about 10 s";
     family(encoder, "bellwether_follower_lag_seconds", help, lags)?;
+    conflict(facts, encoder)?;
     verdict(facts, encoder)
+}
+
+/// One series for each side, so that an alert can show them. Two clusters may have nodes of the same names.
+fn conflict(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let sides = facts.conflict.iter().flat_map(|conflict| &conflict.sides);
+    let sides: BTreeMap<String, _> = sides.map(|side| (side.names(), side)).collect();
+
+    let keys = sides.iter().map(|(nodes, side)| ([("nodes", nodes.as_str())], as_gauge(side.keys)));
+    family(
+        encoder,
+        "bellwether_conflict_keys",
+        "While the nodes have different histories: the keys of each",
+        keys,
+    )?;
+
+    let times = sides.iter().filter_map(|(nodes, side)| {
+        Some(([("nodes", nodes.as_str())], ConstGauge::new(side.newest_write_ms? as f64 / 1000.0)))
+    });
+    let help = "While the nodes have different histories: the time of the newest write in each";
+    family(encoder, "bellwether_conflict_newest_write_timestamp_seconds", help, times)
 }
 
 /// Two members may have one name, and two findings one cause, but each series may appear only once.

@@ -1,5 +1,6 @@
 //! `GET /status`: the fields of the course chapter first, then our own.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -8,7 +9,7 @@ use crate::handlers::cluster::members::MemberReply;
 use crate::reply::error::ApiResult;
 use crate::reply::{self, value};
 use crate::request::Request;
-use bellwether_base::types::Revision;
+use bellwether_base::types::{ClusterId, Revision};
 use bellwether_node::{LogFormats, Status};
 
 /// Keys in a reply without `limit`: as many as a terminal shows at a glance.
@@ -41,6 +42,9 @@ pub struct StatusReply<'a> {
     idempotency_keys: bool,
     /// `null` until the node has a cluster.
     log_format: Option<LogFormatReply>,
+    /// The first 16 hexadecimal digits of the SHA-256 of `clusterId`. A client that has not logged in gets it, too,
+    /// so it can tell whether two nodes belong to one cluster.
+    cluster_fingerprint: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -66,6 +70,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     let keys = session.first_keys(request.query.limit_or(DEFAULT_KEYS))?;
     let (stats, formats, mut status) = (session.stats(), session.log_formats(), session.status());
+    let cluster_fingerprint = status.cluster.map(fingerprint);
     if !session.is_trusted() {
         // A client that has not logged in learns nothing that helps to find or to impersonate a member.
         status = Status { members: Vec::new(), member: None, cluster: None, leader_url: None, ..status };
@@ -90,8 +95,14 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         free_disk_bytes: session.free_disk_bytes(),
         idempotency_keys: formats.is_some_and(LogFormats::has_idempotency_keys),
         log_format: formats.map(Into::into),
+        cluster_fingerprint,
     };
     Ok(reply::json(StatusCode::OK, &reply))
+}
+
+fn fingerprint(cluster: ClusterId) -> String {
+    let hash = digest(&SHA256, cluster.to_string().as_bytes());
+    hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

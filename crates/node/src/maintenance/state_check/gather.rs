@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::membership::hello::log_id_message;
+use crate::membership::discovery::hello::log_id_message;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::state_hash_reply::Result as Answer;
 use bellwether_base::types::{LogId, MemberId};

@@ -25,17 +25,15 @@ mod judge;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::health::{Alarm, Health, list};
-use crate::membership::hello::LocalNode;
+use crate::membership::discovery::hello::LocalNode;
 use crate::writes::batch::{self, Clocks};
-use crate::writes::{WriteOptions, Writes};
 use bellwether_base::env::Workers;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::{Command, StateCheck, command};
@@ -58,9 +56,6 @@ const KEPT_HASHES: usize = 16;
 /// same ones.
 const COMPARED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The time between two attempts to have a mark proposed by another node.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
-
 /// The knowledge that this node has about its own state.
 pub struct Checks {
     /// False if this node neither asks other members nor answers them.
@@ -69,14 +64,12 @@ pub struct Checks {
     known: Mutex<VecDeque<(LogId, StateHash)>>,
     /// The last mark at which this node compared its state.
     compared: watch::Sender<Option<LogIndex>>,
-    /// The others have accepted a copy of a member's directory. If this node differs, they may be the ones who lack data.
-    is_copy_let_in: AtomicBool,
 }
 
 impl Checks {
     pub fn new(interval: Duration) -> Self {
-        let (known, compared, is_copy_let_in) = Default::default();
-        Self { on: !interval.is_zero(), known, compared, is_copy_let_in }
+        let (known, compared) = Default::default();
+        Self { on: !interval.is_zero(), known, compared }
     }
 
     fn remember(&self, at: LogId, hash: StateHash) {
@@ -145,27 +138,6 @@ impl StateComparer {
         Ok(())
     }
 
-    /// Asks for a mark at once whenever the others turn out to have accepted a copy of a member's directory. The copy
-    /// may have voted a second time in a term. Then two logs have different entries with the same ids, which
-    /// consensus cannot notice.
-    pub async fn compare_after_copies(self: Arc<Self>, copy_let_in: Arc<Notify>, writes: Arc<Writes>) {
-        loop {
-            copy_let_in.notified().await;
-            self.checks.is_copy_let_in.store(true, Ordering::Relaxed);
-
-            while self.checks.on && !self.health.is_in_alarm() && self.ask_for_mark(&writes).await.is_none() {
-                tokio::time::sleep(ASK_AGAIN).await;
-            }
-        }
-    }
-
-    async fn ask_for_mark(&self, writes: &Writes) -> Option<()> {
-        let leader = self.consensus.leader()?;
-        let mark = command::Op::StateCheck(StateCheck { leader: leader.0 });
-        let command = Command { caller: Some(writes.own_caller()), ..mark.into() };
-        writes.submit(command, WriteOptions::committed(COMPARED_WITHIN)).await.ok().map(drop)
-    }
-
     /// Reads the state at each mark, compares it with the other members' and acts on the verdict.
     pub async fn compare(self: Arc<Self>, mut marks: mpsc::Receiver<MarkedState>) {
         while let Some(marked) = marks.recv().await {
@@ -203,9 +175,6 @@ impl StateComparer {
                 list(names)
             ),
             Verdict::NoAnswer => tracing::debug!(%at, "too few nodes to compare the state with"),
-            Verdict::Differs(names) if self.checks.is_copy_let_in.load(Ordering::Relaxed) => {
-                self.raise(Alarm::differs_after_copy(at, names)).await;
-            }
             Verdict::Differs(names) => self.raise(Alarm::differs(at, names)).await,
             Verdict::DiffersFromLeader(name) => self.raise(Alarm::differs_from_leader(at, name)).await,
         }

@@ -1,23 +1,26 @@
 //! Asks the peers, decides, acts, until this directory holds a cluster's log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use crate::health::{Exit, Health};
+use bellwether_base::proto::data::Restore;
 use bellwether_base::types::{ClusterId, Incarnation, MemberId};
 use bellwether_raft::Consensus;
 use bellwether_wal::{Log, Vote};
 
-use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, decide, must_abandon};
+use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, must_abandon};
 use super::founding::{FoundingSet, member_id};
-use crate::membership::directory::removed;
-use crate::membership::hello::{Hello, LocalNode};
-use crate::membership::identity::{Membership, Origin};
-use crate::membership::{join, refused};
+use crate::membership::arbiter::{Arbiter, Found, Link, Newcomer};
+use crate::membership::changes::join;
+use crate::membership::directory::identity::{Identity, Membership, Origin};
+use crate::membership::discovery::hello::{Hello, LocalNode};
+use crate::membership::discovery::refused;
+use crate::membership::guard::Guard;
 
 /// Between two rounds of questions.
 const ROUND: Duration = Duration::from_millis(60);
@@ -98,8 +101,9 @@ impl Waiting {
     }
 }
 
-/// Finds the cluster of this node or founds it, and notices if the node does not belong there any more.
+/// Finds the cluster of this node, or bootstraps it.
 pub struct Bootstrap {
+    pub guard: Arc<Guard>,
     pub local: Arc<LocalNode>,
     pub log: Log,
     pub health: Arc<Health>,
@@ -122,21 +126,60 @@ impl Bootstrap {
                 }
                 continue;
             }
-            let known_before = local.acquaintances.lock().iter().map(|known| known.incarnation).collect();
-            let hellos = ask_all(local, &local.config.peers).await;
-            match decide(&me(local, known_before), &answers(&hellos)) {
+            let (step, hellos) = self.search(waiting.since.elapsed()).await;
+            match step {
                 Step::Wait(why) => waiting.wait(&self.health, why).await,
                 Step::Record { set, refuse } => self.record(set, refuse).map_err(Exit::failed)?,
                 Step::Begin => self.begin().await.map_err(Exit::failed)?,
                 Step::Join(cluster) => match join::ask(local, cluster, &hellos).await? {
                     join::Asked::Accepted(member) => {
-                        self.settle_in(cluster, member).await.map_err(Exit::failed)?
+                        let reports = heard(&hellos).filter_map(|(_, hello)| hello.report.as_ref());
+                        let backup =
+                            reports.filter(|it| it.cluster == cluster).find_map(|it| it.contents.backup);
+                        self.persist_join(cluster, member, backup).await.map_err(Exit::failed)?
                     }
                     join::Asked::Wait(why) => waiting.wait(&self.health, why).await,
                 },
                 Step::Fail(why) => return Err(Exit::Failed(why)),
             }
         }
+    }
+
+    /// Asks all nodes that may have a cluster for this one, and lets the arbiter decide.
+    async fn search(&self, uptime: Duration) -> (Step, Vec<(String, Result<Hello, NoAnswer>)>) {
+        let local = &*self.local;
+        let config = &local.config;
+        let known_before = local.acquaintances.lock().iter().map(|known| known.incarnation).collect();
+        let Identity { departure, mut kept, incarnation, .. } = local.identity.lock().clone();
+
+        let mut others: BTreeMap<String, Link> = self.guard.callers().into_iter().collect();
+        for url in departure.iter().flat_map(|departure| &departure.urls) {
+            others.entry(url.clone()).or_default();
+        }
+        others.retain(|url, _| !config.peers.contains(url));
+        let asking = join_all(others.keys().map(|url| local.ask(url)));
+        let (mut hellos, answers) = join(ask_all(local, &config.peers), asking).await;
+        for (url, hello) in others.keys().zip(answers) {
+            // A caller that does not know its own address may name this node's.
+            let hello = hello.filter(|hello| hello.answer.incarnation != incarnation);
+            hellos.push((url.clone(), hello.ok_or(NoAnswer::Silent)));
+        }
+
+        let found = hellos.iter().map(|(url, hello)| Found {
+            url: url.clone(),
+            link: others.get(url).copied().unwrap_or(Link { is_in_settings: true, ..Link::default() }),
+            answer: hello.clone().map(|hello| hello.answer),
+            report: hello.as_ref().ok().and_then(|hello| hello.report.clone()),
+            kept: hello.as_ref().map(|hello| hello.kept.clone()).unwrap_or_default(),
+        });
+        let found: Vec<Found> = found.collect();
+
+        // An operator who moves such a subdirectory away has decided about it.
+        kept.retain(|place| !local.disk.list(place).is_ok_and(|files| files.is_empty()));
+        local.identity.lock().kept.clone_from(&kept);
+        let is_exposed = config.advertise_url.is_some() || !config.listens_on_loopback();
+        let newcomer = Newcomer { me: me(local, known_before), departure, kept, is_exposed, uptime };
+        (Arbiter::on_search(&newcomer, &found), hellos)
     }
 
     fn record(&self, set: FoundingSet, refuse: Option<ClusterId>) -> io::Result<()> {
@@ -162,11 +205,17 @@ impl Bootstrap {
             let cluster = set.cluster();
             let member = member_id(cluster, &identity.name, identity.incarnation);
             identity.membership = Membership::Begun { cluster, member, origin: Origin::Founder(set) };
+            identity.departure = None;
         })
     }
 
-    /// A leader let this node in: from now on it is that member.
-    pub async fn settle_in(&self, cluster: ClusterId, member: MemberId) -> io::Result<()> {
+    /// A leader let this node in: from now on it is that member. `backup` is the one from which the cluster was restored.
+    pub async fn persist_join(
+        &self,
+        cluster: ClusterId,
+        member: MemberId,
+        backup: Option<u64>,
+    ) -> io::Result<()> {
         // A record in the log says that there is one: a begun directory without it has lost
         // its memory and must not start.
         self.log.save_vote(Vote { term: 0, voted_for: member.0, committed: false }).await?;
@@ -175,37 +224,23 @@ impl Bootstrap {
                 identity.refuse(given_up);
             }
             identity.membership = Membership::Begun { cluster, member, origin: Origin::Joined };
+            identity.departure = None;
+            identity.restore = backup.map(|digest| Restore { digest, ..Restore::default() });
         })
     }
 
-    /// Watches over a begun node: at its start until every peer has answered once, later
-    /// whenever no leader is heard. Returns when it was removed, when its peers belong to another
-    /// cluster, or when its own can never have a majority and nothing was ever done under it.
-    pub async fn watch_over(&self, consensus: &Consensus) -> Exit {
+    /// Returns if this node has begun a cluster that can never have a majority, and in which nothing was ever done.
+    pub async fn until_abandoned(&self, consensus: &Consensus) -> Exit {
         let local = &*self.local;
-        let (cluster, member) = (consensus.options().cluster, consensus.me());
-        let mut all_answered = false;
-        loop {
+        let founders = local.identity.lock().founders().cloned();
+        let has_only_seed = || self.log.last_id().is_some_and(|last| last.index == 0);
+        while let Some(set) = founders.as_ref().filter(|_| has_only_seed()) {
             tokio::time::sleep(SLOW_ROUND).await;
-            if all_answered && consensus.leader().is_some() {
+            if consensus.leader().is_some() {
                 continue;
             }
-            if join::is_removed(local, consensus).await {
-                let membership = Membership::Removed { cluster, member };
-                let saved = local.change_identity(|identity| identity.membership = membership);
-                return saved.map_or_else(Exit::failed, |()| {
-                    Exit::Failed(removed(&local.config.name, cluster, member))
-                });
-            }
-            let membership = local.identity.lock().membership.clone();
             let hellos = ask_all(local, &local.config.peers).await;
-            all_answered |= hellos.iter().all(|(_, hello)| hello.is_ok());
-            if let Some(why) = another_cluster(cluster, &hellos) {
-                return Exit::Failed(why);
-            }
-            let Membership::Begun { origin: Origin::Founder(set), .. } = membership else { continue };
-            let seed_only = self.log.last_id().is_some_and(|last| last.index == 0);
-            if seed_only && must_abandon(&me(local, BTreeSet::new()), &set, &answers(&hellos)) {
+            if has_only_seed() && must_abandon(&me(local, BTreeSet::new()), set, &answers(&hellos)) {
                 tracing::warn!(
                     "cluster {} can never have a majority, because founders gave it up. Starting again with an empty state",
                     set.cluster()
@@ -213,34 +248,13 @@ impl Bootstrap {
                 let abandoned = local.change_identity(|identity| {
                     identity.refuse(set.cluster());
                     identity.membership = Membership::None;
+                    identity.record = Default::default();
                 });
                 return abandoned.map_or_else(Exit::failed, |()| Exit::StartAfresh);
             }
         }
+        std::future::pending().await
     }
-}
-
-/// True of a node on the wrong directory, or with the wrong PEERS: most of its peer URLs
-/// lead to members of another, living cluster. A single such peer is the one at fault.
-fn another_cluster(cluster: ClusterId, hellos: &Hellos) -> Option<String> {
-    let foreign = heard(hellos).filter_map(|(url, hello)| {
-        let theirs = hello.answer.begun.as_ref()?.cluster;
-        // Without a leader it may be a founding set that is about to be abandoned.
-        (theirs != cluster && hello.leader.is_some()).then_some((url, hello, theirs))
-    });
-    let foreign: Vec<_> = foreign.collect();
-    let (url, hello, theirs) = foreign.first()?;
-    if foreign.len() * 2 <= hellos.len() {
-        tracing::warn!(
-            "{url} is {} of another cluster, {theirs}: check its DATA_DIR and PEERS",
-            hello.answer.name
-        );
-        return None;
-    }
-    Some(format!(
-        "this directory belongs to cluster {cluster}, but {url} is {} of cluster {theirs}: set PEERS to the nodes of this node's own cluster, or start with another DATA_DIR to join the other cluster",
-        hello.answer.name
-    ))
 }
 
 #[cfg(test)]
@@ -300,7 +314,7 @@ mod tests {
     #[derive(Clone, Copy, Debug)]
     enum Way {
         Begin,
-        SettleIn,
+        PersistJoin,
     }
 
     /// Cuts the power at one operation of the step and at one of the start after it; false
@@ -312,7 +326,7 @@ mod tests {
         disk.stop_after(operations);
         let done = match way {
             Way::Begin => node.shared.bootstrap.begin().await,
-            Way::SettleIn => node.shared.bootstrap.settle_in(ClusterId(1), MemberId(2)).await,
+            Way::PersistJoin => node.shared.bootstrap.persist_join(ClusterId(1), MemberId(2), None).await,
         };
         let cut = disk.stopped();
         disk.crash(&mut rng);
@@ -333,7 +347,7 @@ mod tests {
     /// both or neither.
     #[tokio::test]
     async fn a_begun_node_has_its_log_wherever_the_power_goes() {
-        for way in [Way::Begin, Way::SettleIn] {
+        for way in [Way::Begin, Way::PersistJoin] {
             for operations in 0.. {
                 let mut cut = false;
                 for seed in 0..6 {

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::health::Exit;
 use crate::membership::bootstrap::decide::missing;
 use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all, heard};
-use crate::membership::hello::Hello;
-use crate::membership::join;
+use crate::membership::changes::join;
+use crate::membership::discovery::hello::Hello;
 use bellwether_base::advice::{ETCD_HAS_MORE, ETCD_MEMBER_LOST};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::types::{ClusterId, Incarnation};
@@ -108,7 +108,7 @@ impl Bootstrap {
         }
         match join::ask(&self.local, cluster, hellos).await? {
             join::Asked::Accepted(member) => {
-                self.settle_in(cluster, member).await.map(|()| None).map_err(Exit::failed)
+                self.persist_join(cluster, member, None).await.map(|()| None).map_err(Exit::failed)
             }
             join::Asked::Wait(why) => Ok(Some(why)),
         }

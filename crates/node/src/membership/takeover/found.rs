@@ -13,7 +13,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::membership::identity::{Identity, Membership, Origin};
+use crate::membership::directory::identity::{Identity, Membership, Origin};
 use crate::writes::formats::format_of;
 use bellwether_base::proto::log::{Command, CommandBatch, EtcdData, VoterSet};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId};

@@ -11,11 +11,11 @@ mod found;
 use std::io;
 use std::sync::Arc;
 
-use super::changes::awaited;
-use super::directory::Directory;
-use super::identity::{Identity, Membership};
 use crate::config::Config;
 use crate::data_dir;
+use crate::membership::changes::awaited;
+use crate::membership::directory::Directory;
+use crate::membership::directory::identity::{Identity, Membership};
 use bellwether_base::env::{Disk, World};
 use bellwether_base::error::invalid;
 use bellwether_base::proto::log::{self, EtcdData};

@@ -214,10 +214,13 @@ impl Session {
             let mut deletions = deletions_of(&node.contenders, [&before.key, &place.key])?;
             let exists = |key, created| is_there(&node.store, key, created).map_err(|error| error.at(None));
             if exists(&before.key, before.create_revision)? && exists(&place.key, place.created)? {
-                deletions
-                    .next()
-                    .await
-                    .map_err(|_| node.health.require_sound().err().unwrap_or(Error::Stopping))?;
+                deletions.next().await.map_err(|_| {
+                    node.health
+                        .require_sound()
+                        .and(node.health.require_not_held())
+                        .err()
+                        .unwrap_or(Error::Stopping)
+                })?;
             }
             if !exists(&place.key, place.created)? || is_planted(Bug::WaiterJumpsTheQueue) {
                 break;

@@ -19,6 +19,13 @@
 //! A node deletes a log and a table in two cases only: it has read that they hold no data, or the file `restoring`
 //! says that a restore or a takeover was still writing them. A damaged table is kept when `repair` replaces it.
 
+pub mod departure;
+pub mod identity;
+pub mod repair;
+pub mod restore;
+pub mod small_files;
+pub mod survivors;
+
 use std::io;
 
 use crate::data_dir;
@@ -31,9 +38,9 @@ use bellwether_store::repair::{DAMAGED_FILE, has_damaged_file};
 use bellwether_store::{DamagedTable, FoundTable, Users};
 use bellwether_wal::FoundLog;
 
-use super::bootstrap::founding::member_id;
-use super::identity::{Identity, Membership};
-use super::invalid;
+use crate::membership::bootstrap::founding::member_id;
+use crate::membership::directory::identity::{Identity, Membership};
+use crate::membership::invalid;
 
 /// An empty file. While it exists, the log and the table are an unfinished copy of data that is elsewhere.
 const UNFINISHED: &str = "restoring";
@@ -332,6 +339,7 @@ impl Filling {
     /// Makes the directory that of a member. The table and the log must be durable.
     pub fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
         self.identity.membership = membership;
+        self.identity.departure = None;
         self.identity.save(disk)?;
         unmark(disk)
     }

@@ -9,23 +9,25 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::config::Config;
+use crate::membership::arbiter::Report;
+use crate::membership::guard::evidence;
 use bellwether_base::env::{Disk, Net, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
-use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName, Term};
+use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
 use bellwether_raft::Consensus;
 use bellwether_raft::network::connection::{Client, dial, root_cause};
 use bellwether_raft::network::refusal_kind;
 use bellwether_raft::timing::Timing;
 use bellwether_raft::types::{decode_member, encode_member};
 
-use super::bootstrap::decide::{Acquaintance, Answer, Begun};
-use super::bootstrap::founding::{Founder, FoundingSet};
-use super::hello_times::HelloTimes;
-use super::identity::Identity;
-use super::invalid;
-use super::small_files::SmallFiles;
+use crate::membership::bootstrap::decide::{Acquaintance, Answer, Begun};
+use crate::membership::bootstrap::founding::{Founder, FoundingSet};
+use crate::membership::directory::identity::Identity;
+use crate::membership::directory::small_files::SmallFiles;
+use crate::membership::discovery::hello_times::HelloTimes;
+use crate::membership::invalid;
 
 /// A peer's reply: what bootstrap looks at, and what identifies the process.
 #[derive(Clone, Debug)]
@@ -35,14 +37,14 @@ pub struct Hello {
     pub member: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub committed: Option<LogId>,
-    /// Entries up to this term may have come with a repair, and not from a leader.
-    pub repaired_term: Term,
     /// Where the cluster's members are, when one has begun there.
     pub urls: Vec<(MemberId, String)>,
-    /// Whether nothing can undo the last change of who they are.
-    pub membership_is_committed: bool,
     /// The data of an etcd that the peer takes over, or has taken over.
     pub etcd: Option<EtcdData>,
+    /// Present if the peer has a cluster.
+    pub report: Option<Report>,
+    /// The subdirectories in which a peer without a cluster keeps the data of former members.
+    pub kept: Vec<String>,
 }
 
 pub fn log_id(id: pb::LogId) -> LogId {
@@ -57,7 +59,8 @@ fn incarnation(bytes: &[u8]) -> io::Result<Incarnation> {
     Incarnation::from_slice(bytes).ok_or_else(|| invalid("bad incarnation"))
 }
 
-fn decode(reply: pb::HelloReply) -> io::Result<Hello> {
+fn decode(url: &str, reply: pb::HelloReply) -> io::Result<Hello> {
+    let report = reply.begun.then(|| evidence::decode(url, &reply)).transpose()?;
     let me = reply.me.ok_or_else(|| invalid("a hello without an identity"))?;
     let known = |known: pb::Acquaintance| {
         let name = MemberName::parse(&known.name).map_err(invalid)?;
@@ -90,10 +93,10 @@ fn decode(reply: pb::HelloReply) -> io::Result<Hello> {
         member: some_member(reply.member),
         leader: some_member(reply.leader),
         committed: reply.committed.map(log_id),
-        repaired_term: reply.repaired_term,
         urls,
-        membership_is_committed: reply.membership_is_committed,
         etcd: reply.etcd,
+        report,
+        kept: reply.kept,
     })
 }
 
@@ -166,15 +169,22 @@ impl LocalNode {
 
     /// Asks once. The error is `None` if nothing answers in time, or if the peer is still starting.
     pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
-        let (me, dialling) = (self.introduction(), self.dial(url));
-        let call = async {
+        self.attempt_as(url, None).await
+    }
+
+    /// With a `header`, the peer learns which cluster asks, and for whom it takes the peer.
+    pub async fn attempt_as(&self, url: &str, header: Option<pb::Header>) -> Result<Hello, Option<String>> {
+        let request = pb::HelloRequest { me: Some(self.introduction()), header };
+        let dialling = self.dial(url);
+        let asked = url.to_owned();
+        let call = async move {
             let mut client = dialling.await.map_err(|error| Some(root_cause(&error).to_string()))?;
-            let reply = client.hello(pb::HelloRequest { me: Some(me) }).await;
+            let reply = client.hello(request).await;
             let reply = reply.map_err(|status| match refusal_kind(&status) {
                 Some(_) => None,
                 None => Some(root_cause(&status).to_string()),
             })?;
-            decode(reply.into_inner()).map_err(|error| Some(error.to_string()))
+            decode(&asked, reply.into_inner()).map_err(|error| Some(error.to_string()))
         };
         self.hello_times.wait(url, self.timing().handshake(), call).await.unwrap_or(Err(None))
     }
@@ -202,7 +212,7 @@ impl LocalNode {
         saved
     }
 
-    /// The reply to another node's hello. `consensus` is `None` before this node has a cluster.
+    /// The reply to another node's hello, without the guard's report. `consensus` is `None` before this node has a cluster.
     pub fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
         let me = self.introduction();
         let knows = self.acquaintances.lock().clone();
@@ -237,6 +247,8 @@ impl LocalNode {
             refused_clusters: identity.refused.iter().map(|cluster| cluster.0).collect(),
             peers: self.config.peers.len() as u32,
             etcd: identity.etcd.clone(),
+            report: None,
+            kept: if begun.is_none() { identity.kept.clone() } else { Vec::new() },
         }
     }
 }

@@ -14,16 +14,22 @@ use bellwether_base::proto::peer::Run;
 use bellwether_base::types::{ClusterId, Incarnation, LogIndex, MemberId, MemberName, Term};
 use bellwether_raft::types::encode_member;
 
-use super::bootstrap::founding::{Founder, FoundingSet, member_id};
-use super::invalid;
 use crate::health::Alarm;
+use crate::membership::arbiter::Record;
+use crate::membership::boots::BootRecord;
+use crate::membership::bootstrap::founding::{Founder, FoundingSet, member_id};
+use crate::membership::invalid;
 
 /// The runs that a directory remembers once a member has accepted the newest. A member that was down for more
 /// starts than these can only compare the counts.
-const ACCEPTED_RUNS_KEPT: usize = 32;
+const ACCEPTED_BOOTS_KEPT: usize = 32;
 /// The runs that it remembers until then. They prove that a copy is one, however often it restarts before it meets
 /// a member: at a start every two seconds, these last for five hours.
-pub const MAX_RUNS_KEPT: usize = 10_000;
+pub const MAX_BOOTS_KEPT: usize = 10_000;
+
+/// Stands in the place of a refusal, because older versions know no other way to keep a member from starting.
+const NEEDS_NEWER_VERSION: &str =
+    "its history differs from that of other nodes, which only a newer version can resolve";
 
 #[derive(Clone, Debug)]
 pub struct Identity {
@@ -48,6 +54,14 @@ pub struct Identity {
     pub table_index: Option<LogIndex>,
     /// The newest log format of the version with which this node came to its cluster. 0 if it is not known.
     pub first_format: u32,
+    /// The backup from which the cluster was restored.
+    pub restore: Option<pb::Restore>,
+    /// The arbiter's lasting decisions.
+    pub record: Record,
+    /// For a member, how it leaves its cluster at the next start. For a node without a cluster, how it has left.
+    pub departure: Option<pb::Departure>,
+    /// The subdirectories with the data of this directory's former members.
+    pub kept: Vec<String>,
 }
 
 /// How far this directory has come.
@@ -92,6 +106,10 @@ impl Identity {
             etcd: None,
             table_index: Some(0),
             first_format: 0,
+            restore: None,
+            record: Record::default(),
+            departure: None,
+            kept: Vec::new(),
         }
     }
 
@@ -104,7 +122,7 @@ impl Identity {
     pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.run.starts += 1;
         self.nonces.push(self.run.nonce);
-        self.keep_runs(MAX_RUNS_KEPT);
+        self.keep_runs(MAX_BOOTS_KEPT);
         self.save(disk)
     }
 
@@ -115,14 +133,21 @@ impl Identity {
         ancestors
     }
 
+    /// The last start of a directory that was only read. `None` if an older version has run there.
+    pub fn last_boot(&self) -> Option<BootRecord> {
+        let (nonce, ancestors) = self.nonces.split_last()?;
+        let run = Run { starts: self.run.starts, nonce: *nonce };
+        Some(BootRecord { run, ancestors: ancestors.to_vec(), ..BootRecord::default() })
+    }
+
     /// Whether it is time to forget runs. That waits for twice as many as needed, so few starts pay for a sync.
     pub fn has_old_runs(&self) -> bool {
-        self.nonces.len() > 2 * ACCEPTED_RUNS_KEPT
+        self.nonces.len() > 2 * ACCEPTED_BOOTS_KEPT
     }
 
     /// Forgets old runs, because a member has accepted this one.
     pub fn note_accepted(&mut self) {
-        self.keep_runs(ACCEPTED_RUNS_KEPT);
+        self.keep_runs(ACCEPTED_BOOTS_KEPT);
     }
 
     fn keep_runs(&mut self, count: usize) {
@@ -140,24 +165,34 @@ impl Identity {
             run: Run { starts: stored.starts, nonce },
             nonces: stored.nonces,
             repaired_term: stored.repaired_term,
-            refusal: Some(stored.refusal).filter(|why| !why.is_empty()),
+            refusal: Some(stored.refusal).filter(|why| !why.is_empty() && why != NEEDS_NEWER_VERSION),
             membership: stored.cluster.map_or(Ok(Membership::None), decode_membership)?,
             refused: stored.refused_clusters.into_iter().map(ClusterId).collect(),
             alarm: stored.alarm.map(Alarm::decode),
             etcd: stored.etcd,
             table_index: stored.table_index,
             first_format: stored.first_format,
+            restore: stored.restore,
+            record: Record { yields: stored.yields, fence: stored.fence },
+            departure: stored.departure,
+            kept: stored.kept,
         })
     }
 
     pub fn save(&self, disk: &dyn Disk) -> io::Result<()> {
-        let message = pb::Identity {
+        data_dir::store_identity(disk, &self.encode())
+    }
+
+    pub fn encode(&self) -> pb::Identity {
+        let is_in_conflict = self.record != Record::default() || self.is_departing();
+        let refusal = self.refusal.as_deref().or(is_in_conflict.then_some(NEEDS_NEWER_VERSION));
+        pb::Identity {
             format: data_dir::FORMAT,
             name: self.name.to_string(),
             incarnation: self.incarnation.to_bytes(),
             starts: self.run.starts,
             nonces: self.nonces.clone(),
-            refusal: self.refusal.clone().unwrap_or_default(),
+            refusal: refusal.unwrap_or_default().to_owned(),
             repaired_term: self.repaired_term,
             cluster: encode_membership(&self.membership, self),
             refused_clusters: self.refused.iter().map(|cluster| cluster.0).collect(),
@@ -165,8 +200,22 @@ impl Identity {
             etcd: self.etcd.clone(),
             table_index: self.table_index,
             first_format: self.first_format,
-        };
-        data_dir::store_identity(disk, &message)
+            restore: self.restore,
+            yields: self.record.yields.clone(),
+            fence: self.record.fence.clone(),
+            departure: self.departure.clone(),
+            kept: self.kept.clone(),
+        }
+    }
+
+    /// Whether this is a member whose data the next start sets aside.
+    pub fn is_departing(&self) -> bool {
+        self.departure.is_some() && self.begun().is_some()
+    }
+
+    /// Whether a member has proven that this directory is an older copy.
+    pub fn is_copy(&self) -> bool {
+        self.refusal.is_some() || self.record.fence.as_ref().is_some_and(|fence| !fence.is_left_behind)
     }
 
     /// Gives a founding set up for good.
@@ -302,7 +351,7 @@ mod tests {
         assert!(accepted.has_old_runs());
         accepted.note_accepted();
         accepted.save(&disk).expect("saved");
-        let kept = [&nonces[101 - ACCEPTED_RUNS_KEPT..], &[accepted.run.nonce]].concat();
+        let kept = [&nonces[101 - ACCEPTED_BOOTS_KEPT..], &[accepted.run.nonce]].concat();
         assert_eq!(start(&disk).expect("starts").ancestors(), kept);
     }
 

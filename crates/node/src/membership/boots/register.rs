@@ -3,7 +3,7 @@
 //!
 //! A directory that was put back to an older copy has forgotten votes and entries that its
 //! member acknowledged. Its run gives it away: a member that wrote down a later run refuses the
-//! copy (`runs`). So the later run must be written down wherever it can be:
+//! copy. So the later run must be written down wherever it can be:
 //!
 //! 1. After its start a node asks all members at once whether they would accept it, and sends nothing else. The
 //!    question changes nothing. Otherwise a member that knows less would write down a copy that another one refuses,
@@ -16,8 +16,8 @@
 //! 4. The reply names the last run of every member that the other one has written down, so a
 //!    node that was down when a member started hears of that start from anybody.
 //!
-//! A directory that is refused as a copy remembers that, because the member that knew better may be down when a
-//! supervisor starts the node again. `admission` is the other side of these calls.
+//! A refusal goes to the `guard`, and this node registers and answers only while the guard has cleared it.
+//! `admission` is the other side of these calls.
 //!
 //! The leader may be a member that this node's log does not name yet: it joined while this node was down,
 //! or before this node was filled. Such a sender is looked for first (`addresses`).
@@ -37,11 +37,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
 use crate::health::Health;
+use crate::membership::guard::Guard;
 use crate::writes::formats::{Version, Versions};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::peer as pb;
@@ -53,12 +54,12 @@ use bellwether_raft::view::MemberView;
 use bellwether_store::Store;
 use bellwether_wal::{Log, Vote};
 
-use super::addresses::{Locator, SenderPlace};
-use super::bootstrap::decide::NoAnswer;
-use super::hello::{LocalNode, log_id_message};
-use super::identity::Identity;
-use super::refused;
-use super::runs::{LastRun, Runs, Verdict};
+use crate::membership::boots::{BootRecord, PeerBoots, Verdict};
+use crate::membership::bootstrap::decide::NoAnswer;
+use crate::membership::directory::identity::Identity;
+use crate::membership::discovery::addresses::{Locator, SenderPlace};
+use crate::membership::discovery::hello::{LocalNode, log_id_message};
+use crate::membership::discovery::refused;
 
 /// The time for which a start waits for a member that does not answer, on a LAN. A member calls back to see
 /// whether another run is alive, and syncs a file.
@@ -136,12 +137,11 @@ pub struct Registration {
     pub locator: Arc<Locator>,
     pub log: Log,
     pub store: Store,
-    pub runs: Arc<Runs>,
+    pub boots: Arc<PeerBoots>,
     pub versions: Arc<Versions>,
     pub health: Arc<Health>,
     pub progress: Progress,
-    /// Wakes when this node learns that the others have accepted a copy of a member's directory.
-    pub copy_let_in: Arc<Notify>,
+    pub guard: Arc<Guard>,
 }
 
 impl Registration {
@@ -149,6 +149,9 @@ impl Registration {
     pub async fn keep_registering(self: Arc<Self>) {
         let began = Instant::now();
         let silent = self.check_start().await;
+        if !is_planted(Bug::StartNotChecked) {
+            self.guard.cleared().await;
+        }
         if self.health.failure().is_some() {
             return;
         }
@@ -222,7 +225,7 @@ impl Registration {
         members.iter().filter(|it| it.id != self.consensus.me() && it.name != self.local.config.name)
     }
 
-    /// Asks all members whether they would accept this run. A refusal makes this node fail. Returns the members that
+    /// Asks all members whether they would accept this run. The guard gets each refusal. Returns the members that
     /// were still silent when the wait ended.
     async fn check_start(&self) -> BTreeSet<MemberId> {
         if self.progress.is_first_run || is_planted(Bug::StartNotChecked) {
@@ -272,17 +275,12 @@ impl Registration {
         }
     }
 
-    /// Ends this node if a member's refusal is final.
-    pub fn note_refusal(&self, kind: RefusalKind, why: &str) {
-        if kind == RefusalKind::CopiedDirectory
-            && self.local.identity.lock().refusal.is_none()
-            && !is_planted(Bug::RefusalForgotten)
-            && let Err(error) = self.local.change_identity(|identity| identity.refusal = Some(why.to_owned()))
-        {
-            tracing::error!(%error, "cannot record that this directory was refused: do not start the node again");
-        }
-        if matches!(kind, RefusalKind::CopiedDirectory | RefusalKind::TooOld) {
-            self.health.fail(why.to_owned());
+    /// Acts on a member's refusal.
+    pub fn note_refusal(&self, member: MemberId, kind: RefusalKind, why: &str) {
+        match kind {
+            RefusalKind::CopiedDirectory => self.guard.note_refusal(member, why),
+            RefusalKind::TooOld => self.health.fail(why.to_owned()),
+            RefusalKind::NotReady | RefusalKind::WrongAddress | RefusalKind::CommittedIsMissing => {}
         }
     }
 
@@ -293,7 +291,7 @@ impl Registration {
     pub async fn withdraw_if_refused(&self) {
         let has_registered = *self.progress.checked.borrow();
         let has_promised = (self.log.vote(), self.log.last_id()) != self.progress.began_with;
-        if self.local.identity.lock().refusal.is_none() || !has_registered || has_promised {
+        if !self.local.identity.lock().is_copy() || !has_registered || has_promised {
             return;
         }
 
@@ -330,12 +328,13 @@ impl Registration {
         {
             self.locator.find_unnamed(member, place).await;
         }
-        // A node that one member has refused must not answer the others in the moment before it ends.
-        let is_refused = || self.health.failure().map_or(Ok(()), Err);
+        // A node that one member has refused must not answer the others before the guard has decided.
         let registered = async {
-            is_refused()?;
+            self.guard.cleared().await;
+            self.health.failure().map_or(Ok(()), Err)?;
             self.register_with(member).await?;
-            is_refused()
+            self.guard.cleared().await;
+            self.health.failure().map_or(Ok(()), Err)
         };
         registered.await.map_err(|why| {
             // It may have moved since it was found.
@@ -385,7 +384,8 @@ impl Registration {
         };
         let reply = self.call(member, has_answered, register).await?;
         self.versions.note(member, Version::from_message(reply.version));
-        let runs = reply.runs.into_iter().map(|known| (MemberId(known.member), LastRun::from_message(known)));
+        let runs =
+            reply.runs.into_iter().map(|known| (MemberId(known.member), BootRecord::from_message(known)));
         let others = runs.filter(|(id, _)| *id != self.consensus.me());
         self.learn(others).await.map_err(|error| error.to_string())?;
         registered.run.store(true, Ordering::Relaxed);
@@ -428,7 +428,7 @@ impl Registration {
             reply.map_err(|status| match refusal_kind(&status) {
                 None | Some(RefusalKind::WrongAddress) => not_there(),
                 Some(kind) => {
-                    self.note_refusal(kind, status.message());
+                    self.note_refusal(member, kind, status.message());
                     Unregistered::Refused(status.message().to_owned())
                 }
             })
@@ -463,28 +463,31 @@ impl Registration {
     }
 
     /// Writes runs down that descend from what is known.
-    pub(super) async fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
+    pub(super) async fn learn(
+        &self,
+        runs: impl IntoIterator<Item = (MemberId, BootRecord)>,
+    ) -> io::Result<()> {
         let news =
-            runs.into_iter().filter(|(member, last)| self.runs.classify(*member, last) == Verdict::Newer);
+            runs.into_iter().filter(|(member, last)| self.boots.classify(*member, last) == Verdict::Newer);
         let news: Vec<_> = news.map(|(member, last)| (member, self.located(member, last))).collect();
         if news.is_empty() {
             return Ok(());
         }
-        self.change_runs(move |runs| runs.learn(news)).await
+        self.change_boots(move |runs| runs.learn(news)).await
     }
 
     /// Changes the known runs on disk, and lets this node use the addresses for clients that came with them.
-    pub(super) async fn change_runs(
+    pub(super) async fn change_boots(
         &self,
-        change: impl FnOnce(&Runs) -> io::Result<()> + Send + 'static,
+        change: impl FnOnce(&PeerBoots) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        let (runs, addresses) = (self.runs.clone(), self.consensus.addresses().clone());
+        let (runs, addresses) = (self.boots.clone(), self.consensus.addresses().clone());
         let job = move || change(&runs).map(|()| addresses.set_client_urls(runs.client_urls()));
         self.local.small_files.write(job).await
     }
 
     /// The address at which this node reaches a member is better than the member's own guess.
-    pub(super) fn located(&self, member: MemberId, last: LastRun) -> LastRun {
-        LastRun { url: self.locator.url_of(member).unwrap_or(last.url), ..last }
+    pub(super) fn located(&self, member: MemberId, last: BootRecord) -> BootRecord {
+        BootRecord { url: self.locator.url_of(member).unwrap_or(last.url), ..last }
     }
 }

@@ -31,7 +31,7 @@ use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
 use bellwether_raft::network::addresses::{Addresses, Move};
 
-use super::hello::{Hello, LocalNode};
+use crate::membership::discovery::hello::{Hello, LocalNode};
 
 /// What a message tells of where its sender is.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,7 @@ pub struct SenderPlace {
 
 impl SenderPlace {
     /// The URLs to try, the best first.
-    fn urls(&self) -> Vec<String> {
+    pub fn urls(&self) -> Vec<String> {
         if self.url.is_empty() {
             return Vec::new();
         }

@@ -4,6 +4,9 @@
 //! begins as a learner, which counts for no majority: so no change can take the majority away from
 //! those who have it. The leader lets a learner vote once it has everything ([`Members::look_after`]).
 
+pub mod join;
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +32,8 @@ use bellwether_raft::types::{Aim, Member, decode_membership};
 use bellwether_raft::view::{MemberView, View, first_http};
 use bellwether_raft::{Consensus, ProposeError};
 
-use super::hello::LocalNode;
-use super::steps::{Cause, Step};
+use crate::membership::changes::steps::{Cause, Step};
+use crate::membership::discovery::hello::LocalNode;
 
 /// Between two looks at what is left to do.
 const LOOK: Duration = Duration::from_millis(250);
@@ -405,8 +408,9 @@ fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Resu
     if most.is_none_or(|most| learners < most) {
         return Ok(());
     }
-    let why =
-        format!("the cluster has {learners} learners already: promote or remove one, or raise MAX_LEARNERS");
+    let why = format!(
+        "the cluster has {learners} learners already: promote or remove one, or raise BELLWETHER_MAX_LEARNERS"
+    );
     Err(unfit(Unfit::TooManyLearners, why))
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use super::changes::Members;
+use crate::membership::changes::Members;
 use crate::requests::{Outcome, Subject};
 use bellwether_base::error::Error;
 use bellwether_base::types::MemberId;

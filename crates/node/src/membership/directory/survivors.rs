@@ -8,27 +8,34 @@
 //! A lone log is applied to an empty table, which gives all data if the log reaches back to its first entry.
 //! [`Survivor::flaws`] says what may be missing.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::config::Config;
+use crate::membership::boots::{BootRecord, PeerBoots};
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
+use bellwether_doctor::Side;
 use bellwether_raft::types::decode_membership_bytes;
 use bellwether_store::{Backup, FoundTable, Store};
 use bellwether_wal::salvage::{self, Stretch};
-use bellwether_wal::{EntryKind, FoundLog};
+use bellwether_wal::{Entry, EntryKind, FoundLog};
 
-use super::directory::{Directory, State};
-use super::identity::{Identity, Membership};
-use super::invalid;
+use crate::membership::directory::identity::{Identity, Membership};
+use crate::membership::directory::{Directory, State};
+use crate::membership::invalid;
 
 /// Read at once, of the log.
 const READ_BYTES: usize = 4 * 1024 * 1024;
+
+/// The entries by which two logs are compared. Two branches may begin with equal entries, such as the blank one of a
+/// new leader, but not with so many.
+const COMPARED_ENTRIES: u64 = 64;
 
 /// The entry that turned authentication on may be among the missing ones.
 const OPEN_TO_ALL: &str = "AUTHENTICATION IS OFF in the remaining data, even if it was on in the cluster: keep clients away from a node with this data until you have created the users and run `bellwether auth enable`";
@@ -51,6 +58,10 @@ pub struct Survivor {
     pub has_gaps: bool,
     /// The fault of the directory, and the data that may therefore be missing.
     pub flaws: Vec<String>,
+    /// The directory's own starts, and the last ones of the other members that it knows.
+    boots: BTreeMap<MemberId, BootRecord>,
+    /// The last entry that its table had, which was committed.
+    committed: LogIndex,
     store: Store,
     disk: Arc<dyn Disk>,
     workers: Workers,
@@ -64,7 +75,11 @@ impl Survivor {
         let identity = unless_damaged(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
         let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
         let (can_start, table) = match directory {
-            Some(Directory { state: State::Member, table, .. }) => (true, table),
+            Some(Directory { state: State::Member, table, identity, .. }) => {
+                let is_fenced = identity.record.fence.is_some();
+                flaws.extend(is_fenced.then(|| "its history differs from that of other members".to_owned()));
+                (!is_fenced, table)
+            }
             Some(Directory { state: State::UnfinishedRestore | State::UnfinishedTakeover, .. }) => {
                 return Err(invalid("the directory has only a part of a backup, or of the data of etcd"));
             }
@@ -79,6 +94,7 @@ impl Survivor {
 
         let table = table.filter(|table| table.applied.last.is_some());
         let has_table = table.is_some();
+        let committed = table.as_ref().and_then(|table| table.applied.last).map_or(0, |last| last.index);
         if !has_table {
             disk.remove("state.redb")?;
         }
@@ -124,8 +140,25 @@ impl Survivor {
             Membership::None | Membership::Agreed(_) => None,
         });
         let voters = applied.membership.at.map_or(Ok(Vec::new()), |_| voters(&applied.membership.bytes))?;
+        let known = unless_damaged(PeerBoots::load(disk.clone()), &mut flaws)?;
+        let mut boots = known.map(|known| known.all()).unwrap_or_default();
+        boots.extend(ids.map(|(_, member)| member).zip(identity.as_ref().and_then(Identity::last_boot)));
         let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
-        Ok(Self { name, ids, last, revision, voters, can_start, has_gaps, flaws, store, disk, workers })
+        Ok(Self {
+            name,
+            ids,
+            last,
+            revision,
+            voters,
+            can_start,
+            has_gaps,
+            flaws,
+            boots,
+            committed,
+            store,
+            disk,
+            workers,
+        })
     }
 
     /// Applies the later entries of another node's log, if that log has this node's last entry. Both logs are then
@@ -139,6 +172,58 @@ impl Survivor {
         }
         (self.last, self.revision) = (self.store.applied().last, self.store.revision());
         Ok(())
+    }
+
+    /// Whether this node and `other` have different histories, so that neither log contains the other and their terms
+    /// cannot be compared. Without an identity, nothing is known about that.
+    pub fn has_forked_from(&self, other: &Survivor) -> io::Result<bool> {
+        let Some(((cluster, _), (other_cluster, _))) = self.ids.zip(other.ids) else { return Ok(false) };
+        if cluster != other_cluster {
+            return Ok(true);
+        }
+
+        // Raft replaces entries that were never committed, but no other ones, and never under the same id.
+        let end = self.last.zip(other.last).map_or(0, |(a, b)| a.index.min(b.index));
+        let committed = self.committed.min(other.committed);
+        let pairs = [self.common_entries(other, committed)?, self.common_entries(other, end)?].concat();
+        let is_proof = |(a, b): &(Entry, Entry)| a != b && (a.id == b.id || a.id.index <= committed);
+        if pairs.iter().any(is_proof) {
+            return Ok(true);
+        }
+
+        // After a rollback, any difference counts, and so does the lack of entries to compare.
+        let knows_other_branch = |(member, boot): (&MemberId, &BootRecord)| {
+            other.boots.get(member).is_some_and(|known| {
+                known.run != boot.run && !known.descends_from(boot.run) && !boot.descends_from(known.run)
+            })
+        };
+        Ok(self.boots.iter().any(knows_other_branch)
+            && (pairs.is_empty() || pairs.iter().any(|(a, b)| a != b)))
+    }
+
+    /// The entries up to `last` at the indexes that both logs have, in pairs.
+    fn common_entries(&self, other: &Survivor, last: LogIndex) -> io::Result<Vec<(Entry, Entry)>> {
+        let mut theirs = other.entries_up_to(last)?;
+        let own = self.entries_up_to(last)?.into_iter();
+        Ok(own.filter_map(|(index, entry)| Some((entry, theirs.remove(&index)?))).collect())
+    }
+
+    fn entries_up_to(&self, last: LogIndex) -> io::Result<BTreeMap<LogIndex, Entry>> {
+        let mut entries = BTreeMap::new();
+        for stretch in salvage::stretches(self.disk.as_ref())? {
+            let first = stretch.indexes().start.max(last.saturating_sub(COMPARED_ENTRIES));
+            for index in first..stretch.indexes().end.min(last + 1) {
+                entries.extend(stretch.read(index, 0)?.into_iter().take(1).map(|entry| (index, entry)));
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Its keys, its revision and the time of its newest write, in words.
+    pub fn summary(&self) -> String {
+        let newest_write_ms = self.store.time_of(self.revision);
+        Side { keys: self.store.stats().keys, revision: self.revision, newest_write_ms, ..Side::default() }
+            .summary()
     }
 
     /// Whether authentication is on in this node's data.

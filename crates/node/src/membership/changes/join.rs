@@ -1,4 +1,4 @@
-//! The way into a cluster that runs, for a node with an empty directory.
+//! Joins a node with an empty data directory to a running cluster.
 //!
 //! It asks the leader, which lets it in as a learner, in one of three places:
 //!
@@ -19,15 +19,14 @@ use crate::health::Exit;
 use bellwether_base::advice::RECOVER;
 use bellwether_base::proto::peer::{self as pb, join_reply};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
-use bellwether_raft::Consensus;
 use bellwether_raft::types::{Aim, Member};
 use bellwether_raft::view::{MemberView, View};
 
-use super::bootstrap::founding::member_id;
-use super::bootstrap::run::{Hellos, heard};
-use super::changes::{Members, leads_as_voter};
-use super::hello::{Hello, LocalNode};
-use super::steps::{Cause, Step};
+use crate::membership::bootstrap::founding::member_id;
+use crate::membership::bootstrap::run::{Hellos, heard};
+use crate::membership::changes::steps::{Cause, Step};
+use crate::membership::changes::{Members, leads_as_voter};
+use crate::membership::discovery::hello::{Hello, LocalNode};
 
 // ---- the newcomer's side
 
@@ -85,7 +84,7 @@ fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> 
         .max_by_key(|(committed, _)| *committed);
     let (_, begun) = newest?;
     let me = (local.config.name.clone(), local.identity.lock().incarnation);
-    // Who was let in already is there twice: as it was, and as it is.
+    // A rejoined node is listed under both its old and its new incarnation.
     let is_lost = |name: &&MemberName| {
         let alive = answers().map(|answer| (answer.name.clone(), answer.incarnation)).chain([me.clone()]);
         alive.filter(|(alive, _)| alive == *name).any(|alive| !begun.members.contains(&alive))
@@ -100,12 +99,14 @@ fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> 
 }
 
 async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<join_reply::Result, String> {
+    let departure = local.identity.lock().departure.clone();
     let request = pb::JoinRequest {
         cluster: cluster.0,
         me: Some(local.introduction()),
         url: local.config.own_url(),
         port: local.config.port.into(),
-        is_new: local.config.may_be_new(),
+        is_new: local.config.may_be_new() || departure.is_some(),
+        stays_learner: departure.is_some_and(|departure| departure.stays_learner),
         etcd_member: local.identity.lock().etcd.as_ref().map_or(0, |etcd| etcd.member),
     };
     let call = async {
@@ -116,26 +117,6 @@ async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<
     tokio::time::timeout(local.timing().introduction(), call)
         .await
         .map_err(|_| "no answer in time".to_owned())?
-}
-
-/// Whether the leader has this node no longer among the members. A node is let in before it begins,
-/// so it can't be too early for the leader to know it.
-pub async fn is_removed(local: &LocalNode, consensus: &Consensus) -> bool {
-    let answered = local.ask_each(local.known_urls(consensus)).await;
-    let leaders = answered.into_iter().filter_map(|(_, hello)| {
-        let leader = hello.leader?;
-        hello.urls.into_iter().find(|(id, _)| *id == leader).map(|(_, url)| url)
-    });
-    let leaders: BTreeSet<String> = leaders.collect();
-    local.ask_each(leaders).await.into_iter().any(|(_, hello)| {
-        let leads = hello.member.is_some() && hello.member == hello.leader;
-        let same_cluster =
-            hello.answer.begun.is_some_and(|begun| begun.cluster == consensus.options().cluster);
-        leads
-            && same_cluster
-            && hello.membership_is_committed
-            && hello.urls.iter().all(|(id, _)| *id != consensus.me())
-    })
 }
 
 // ---- the leader's side
@@ -155,12 +136,13 @@ struct Newcomer {
     /// Where it may be reached, the best first.
     urls: Vec<String>,
     is_new: bool,
+    stays_learner: bool,
     /// Its id in an etcd whose data the cluster has taken over, or 0.
     etcd_member: u64,
 }
 
 impl Newcomer {
-    /// `from`: whence it called.
+    /// `from` is the caller's IP address.
     fn parse(config: &Config, request: &pb::JoinRequest, from: Option<IpAddr>) -> Option<Self> {
         let me = request.me.as_ref()?;
         let host = |ip: IpAddr| if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
@@ -171,6 +153,7 @@ impl Newcomer {
             incarnation: Incarnation::from_slice(&me.incarnation).filter(|it| *it != Incarnation::NONE)?,
             urls: advertised.into_iter().chain(guess).chain([request.url.clone()]).collect(),
             is_new: request.is_new,
+            stays_learner: request.stays_learner,
             etcd_member: request.etcd_member,
         })
     }
@@ -222,6 +205,9 @@ async fn add_learner(
         return Err(wait("another change of the membership is in progress"));
     };
     let view = consensus.view();
+    if members.health.is_held() {
+        return Err(wait("the cluster is in conflict with another one: see `bellwether doctor`"));
+    }
     if view.leader != Some(consensus.me()) {
         return Err(match view.leading_member() {
             Some(leader) => join_reply::Result::LeaderUrl(leader.url.clone()),
@@ -256,7 +242,7 @@ async fn find_place(
     if let Some(old) = namesakes().find(|member| member.voter).or_else(|| learners().next()) {
         let aim = if old.voter { Aim::Replace(old.id) } else { old.aim };
         if old.voter {
-            can_do_without(view, old)?;
+            check_quorum_without(view, old)?;
         }
         is_at_its_place(local, old, newcomer).await?;
         let dropped = learners().map(|learner| learner.id).collect();
@@ -280,9 +266,10 @@ async fn find_place(
             names.join(", ")
         )));
     }
+    let aim = if newcomer.stays_learner { Aim::Learn } else { Aim::Vote };
     for url in &newcomer.urls {
         if newcomer.answers_at(local, url).await {
-            return Ok(Place { id, member: newcomer.member(url, Aim::Vote), dropped });
+            return Ok(Place { id, member: newcomer.member(url, aim), dropped });
         }
     }
     Err(wait(format!(
@@ -293,7 +280,7 @@ async fn find_place(
     )))
 }
 
-fn can_do_without(view: &View, old: &MemberView) -> Result<(), join_reply::Result> {
+fn check_quorum_without(view: &View, old: &MemberView) -> Result<(), join_reply::Result> {
     let voters = view.voters().count();
     if voters > voters / 2 + 1 {
         return Ok(());

@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use bellwether_raft::network::connection::authority;
 
-use super::bootstrap::decide::NoAnswer;
-use super::hello::{Hello, LocalNode};
+use crate::membership::bootstrap::decide::NoAnswer;
+use crate::membership::discovery::hello::{Hello, LocalNode};
 
 /// The beginning of a reply that is read: its head, and the version of a node.
 const REPLY_BYTES: u64 = 2048;
@@ -68,12 +68,15 @@ fn reason(uses_tls: bool, heard: &str, error: &str) -> String {
             "and this node do not accept each other's certificates ({error}): use certificates of the same CA on every node"
         ),
         (true, false) => {
-            "does not use TLS, and this node does: set CERT_FILE on every node, or on none".to_owned()
+            "does not use TLS, and this node does: set BELLWETHER_CERT_FILE on every node, or on none"
+                .to_owned()
         }
         (false, true) => {
-            "uses TLS, and this node does not: set CERT_FILE on every node, or on none".to_owned()
+            "uses TLS, and this node does not: set BELLWETHER_CERT_FILE on every node, or on none".to_owned()
         }
-        _ => format!("refuses this node ({error}): CLUSTER_SECRET_FILE must be the same on every node"),
+        _ => format!(
+            "refuses this node ({error}): BELLWETHER_CLUSTER_SECRET_FILE must be the same on every node"
+        ),
     }
 }
 

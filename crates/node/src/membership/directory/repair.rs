@@ -27,9 +27,9 @@ use bellwether_store::ReceivedSnapshot;
 use bellwether_store::repair::{self, DAMAGED_FILE};
 use bellwether_wal::FoundLog;
 
-use super::hello::{Hello, LocalNode};
-use super::identity::Identity;
-use super::invalid;
+use crate::membership::directory::identity::Identity;
+use crate::membership::discovery::hello::{Hello, LocalNode};
+use crate::membership::invalid;
 
 /// How long a node looks for a sound member before it ends. That outlasts a restart of the others, and a supervisor
 /// tries again anyway.
@@ -56,6 +56,12 @@ pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Re
     // Another member's table would contradict the entries that only this node still has.
     if let Some(alarm) = identity.alarm.as_ref().filter(|alarm| alarm.others_lost_it) {
         return Err(invalid(format!("{cause}. Nothing was changed, because {alarm}")));
+    }
+
+    if identity.record.fence.is_some() {
+        return Err(invalid(format!(
+            "{cause}. Nothing was changed, because the history of this node differs from that of the other members. {MOVE_ASIDE}"
+        )));
     }
 
     let local = LocalNode::new(Arc::new(config.clone()), world, identity);

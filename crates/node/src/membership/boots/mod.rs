@@ -1,24 +1,34 @@
-//! Tells a copied directory from the original, by the descent of its runs.
+//! Tells a copied directory from the original, by the descent of its boots.
 //!
-//! Each start of a directory is a *run*, with a count and a random nonce. The directory remembers the nonces of its
-//! earlier runs, and every member remembers the last run of every other. A new run is accepted only if that known run is
-//! among its ancestors. A count alone would not do, because a copy catches up with any count by restarting:
+//! Each start of a directory is a *boot* (a `Run` on the wire), with a count and a random nonce. The directory
+//! remembers the nonces of its earlier boots, and every member remembers the last boot of every other. A new boot is
+//! accepted only if that known boot is among its ancestors. A count alone would not do, because a copy catches up
+//! with any count by restarting:
 //!
 //! ```text
 //! 1:a - 2:b - 3:c                 the original; the members know 3:c
 //!         \
-//!           3:x - 4:y - 5:z       a copy from run 2, which never had c
+//!           3:x - 4:y - 5:z       a copy from boot 2, which never had c
 //! ```
 //!
-//! If the known run is older than all ancestors, only the counts can be compared. So it is with older versions, which
+//! If the known boot is older than all ancestors, only the counts can be compared. So it is with older versions, which
 //! name no ancestors.
 //!
-//! With its run, a member reports its addresses for clients, which can change only with another start. So every
+//! A copy that was made while its node ran descends from the known boot. It is exposed by its log instead, which ends
+//! before an entry that the member has reported as applied.
+//!
+//! With its boot, a member reports its addresses for clients, which can change only with another start. So every
 //! node knows them, also those of a member that is down.
+//!
+//! `register` reports this node's boot to the other members, and `admission` checks theirs.
+
+mod admission;
+pub mod register;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,21 +39,25 @@ use bellwether_base::env::Disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::data as pb;
 use bellwether_base::proto::peer::{Header, MemberRun, Run};
-use bellwether_base::types::{MemberId, Term};
+use bellwether_base::types::{LogIndex, MemberId, Term};
 
-use super::identity::MAX_RUNS_KEPT;
+use crate::membership::directory::identity::MAX_BOOTS_KEPT;
 
-/// Between two alarms: a copy asks several times a second, whoever reads the log once.
+/// Rate-limits the log line, because a rejected copy retries several times a second.
 const ALARM_PAUSE: Duration = Duration::from_secs(10);
 
 /// A member's last run, and what the member said about itself in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LastRun {
+pub struct BootRecord {
     pub run: Run,
     /// The nonces of the runs directly before it, oldest first.
     pub ancestors: Vec<u64>,
     /// The term of the member's vote when the run began, or 0 if that is not known.
     pub first_term: Term,
+    /// The index of the member's last log entry when the run began, if that is known.
+    pub log_end: Option<LogIndex>,
+    /// The last entry that the member has reported as applied during the run. It can never lose that entry.
+    pub applied: LogIndex,
     /// Empty if clients and members use the same address.
     pub client_urls: Vec<String>,
     /// The member's address for other members when this was written down, or empty.
@@ -52,40 +66,62 @@ pub struct LastRun {
 
 /// The newest ancestors, as many as an honest member has at most.
 fn bounded(ancestors: &[u64]) -> Vec<u64> {
-    ancestors[ancestors.len().saturating_sub(MAX_RUNS_KEPT)..].to_vec()
+    ancestors[ancestors.len().saturating_sub(MAX_BOOTS_KEPT)..].to_vec()
 }
 
-impl LastRun {
+impl BootRecord {
     /// The run in which a member has sent this message.
     pub fn of_sender(header: &Header) -> Self {
         Self {
             run: header.run.unwrap_or_default(),
             ancestors: bounded(&header.ancestors),
             first_term: header.first_term,
+            log_end: header.log_end,
+            applied: 0,
             client_urls: header.client_urls.clone(),
             url: header.url.clone(),
         }
     }
 
     pub fn from_message(message: MemberRun) -> Self {
-        let MemberRun { run, ancestors, first_term, client_urls, .. } = message;
-        let (run, ancestors) = (run.unwrap_or_default(), bounded(&ancestors));
-        Self { run, ancestors, first_term, client_urls, url: String::new() }
+        let MemberRun { run, ancestors, first_term, log_end, applied, client_urls, .. } = message;
+        let ancestors = bounded(&ancestors);
+        Self {
+            run: run.unwrap_or_default(),
+            ancestors,
+            first_term,
+            log_end,
+            applied,
+            client_urls,
+            url: String::new(),
+        }
     }
 
     pub fn into_message(self, member: MemberId) -> MemberRun {
-        let Self { run, ancestors, first_term, client_urls, .. } = self;
-        MemberRun { member: member.0, run: Some(run), ancestors, first_term, client_urls }
+        let Self { run, ancestors, first_term, log_end, applied, client_urls, .. } = self;
+        MemberRun { member: member.0, run: Some(run), ancestors, first_term, log_end, applied, client_urls }
     }
 
-    fn descends_from(&self, old: Run) -> bool {
-        let Some(runs_between) =
-            self.run.starts.checked_sub(old.starts).and_then(|later| later.checked_sub(1))
-        else {
-            return false;
-        };
-        let ancestor = self.ancestors.iter().rev().nth(runs_between as usize);
-        ancestor.is_none_or(|nonce| *nonce == old.nonce) || is_planted(Bug::HigherCountPasses)
+    /// The nonce of the earlier boot with this count, if the record reaches back to it.
+    fn ancestor(&self, starts: u64) -> Option<u64> {
+        let boots_between = self.run.starts.checked_sub(starts)?.checked_sub(1)?;
+        self.ancestors.iter().rev().nth(boots_between as usize).copied()
+    }
+
+    /// Whether `old` is proven to be an earlier boot of the same directory.
+    pub fn has_ancestor(&self, old: Run) -> bool {
+        self.ancestor(old.starts) == Some(old.nonce)
+    }
+
+    /// Whether `old` may be an earlier boot of the same directory.
+    pub fn descends_from(&self, old: Run) -> bool {
+        let is_ancestor = self.ancestor(old.starts).is_none_or(|nonce| nonce == old.nonce);
+        self.run.starts > old.starts && (is_ancestor || is_planted(Bug::HigherCountPasses))
+    }
+
+    /// Whether this boot began without entries that an earlier boot had applied.
+    pub fn has_lost_entries_of(&self, old: &Self) -> bool {
+        self.run != old.run && self.log_end.is_some_and(|end| end < old.applied)
     }
 
     /// Whether this says more than `old`. An older version writes a run down without its details.
@@ -93,17 +129,20 @@ impl LastRun {
         let details =
             |run: &Self| [!run.client_urls.is_empty(), !run.ancestors.is_empty(), run.first_term > 0];
         let has_more = details(self).into_iter().zip(details(old)).any(|(new, old)| new && !old);
-        self.descends_from(old.run) || (old.run == self.run && has_more)
+        (self.descends_from(old.run) && !self.has_lost_entries_of(old)) || (old.run == self.run && has_more)
     }
 }
 
-pub struct Runs {
+pub struct PeerBoots {
     disk: Arc<dyn Disk>,
     /// Not held during a change, because every member's message reads it, and a sync may hang. Changes are jobs of
     /// `SmallFiles`, so they run one at a time.
-    known: Mutex<BTreeMap<MemberId, LastRun>>,
+    known: Mutex<BTreeMap<MemberId, BootRecord>>,
+    /// What each member has applied in its present run. It changes with every message, so it is written down only
+    /// together with another change.
+    applied: Mutex<BTreeMap<MemberId, (Run, Arc<AtomicU64>)>>,
     /// For each member, the run that this process last wrote down, and what was known before it.
-    replaced: Mutex<BTreeMap<MemberId, (Run, Option<LastRun>)>>,
+    replaced: Mutex<BTreeMap<MemberId, (Run, Option<BootRecord>)>>,
     /// Each member's last run that was withdrawn. A late message, or another member, may still name it.
     withdrawn: Mutex<BTreeMap<MemberId, Run>>,
     /// When a copy was last told of in the log.
@@ -117,34 +156,59 @@ pub enum Verdict {
     /// A run that we do not know yet: to be accepted when no other one is alive.
     Newer,
     /// A copy of the directory, or the original of a copy that took over.
-    Copy { known: Run, first_term: Term },
+    Copy { known: Run },
+    /// A copy that was made during the known run, after which the member applied this entry.
+    LostEntries { applied: LogIndex },
 }
 
-impl Runs {
+impl PeerBoots {
     pub fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let stored = data_dir::load_peers(disk.as_ref())?.unwrap_or_default();
-        let last = |last: pb::PeerRun| {
-            let pb::PeerRun { member, starts, nonce, ancestors, first_term, client_urls, url } = last;
-            (
-                MemberId(member),
-                LastRun { run: Run { starts, nonce }, ancestors, first_term, client_urls, url },
-            )
-        };
-        let known = stored.runs.into_iter().map(last).collect();
-        let (replaced, withdrawn, alarmed) = Default::default();
-        Ok(Self { disk, known: Mutex::new(known), replaced, withdrawn, alarmed })
+        let known = stored.runs.into_iter().map(decode).collect();
+        let (applied, replaced, withdrawn, alarmed) = Default::default();
+        Ok(Self { disk, known: Mutex::new(known), applied, replaced, withdrawn, alarmed })
     }
 
-    pub fn classify(&self, member: MemberId, last: &LastRun) -> Verdict {
-        match self.known.lock().get(&member) {
+    pub fn classify(&self, member: MemberId, last: &BootRecord) -> Verdict {
+        let known = self.known.lock().get(&member).cloned();
+        match known.map(|known| self.with_applied(member, known)) {
             None => Verdict::Newer,
-            Some(known) if last.is_news_after(known) => Verdict::Newer,
+            Some(known) if last.is_news_after(&known) => Verdict::Newer,
             Some(known) if known.run == last.run => Verdict::Known,
-            Some(known) => Verdict::Copy { known: known.run, first_term: known.first_term },
+            Some(known) if last.descends_from(known.run) => Verdict::LostEntries { applied: known.applied },
+            Some(known) => Verdict::Copy { known: known.run },
         }
     }
 
-    /// Whether it is time to tell the log of a copy; asking counts as telling.
+    /// The place for the last entry that a member applies during an accepted run. The caller only raises it.
+    pub fn applied_by(&self, member: MemberId, run: Run) -> Arc<AtomicU64> {
+        let mut applied = self.applied.lock();
+        let entry = applied.entry(member).or_default();
+        if entry.0 != run {
+            *entry = (run, Arc::default());
+        }
+        entry.1.clone()
+    }
+
+    fn with_applied(&self, member: MemberId, record: BootRecord) -> BootRecord {
+        let applied = self.applied.lock();
+        let live = applied.get(&member).filter(|(run, _)| *run == record.run);
+        let live = live.map_or(0, |(_, index)| index.load(Ordering::Relaxed));
+        BootRecord { applied: record.applied.max(live), ..record }
+    }
+
+    /// Whether a member has applied more than is written down.
+    pub fn has_unsaved(&self, member: MemberId) -> bool {
+        let known = self.known.lock().get(&member).cloned();
+        known.is_some_and(|known| known.applied < self.with_applied(member, known.clone()).applied)
+    }
+
+    /// Writes down what the members have applied.
+    pub fn save(&self) -> io::Result<()> {
+        self.change(|_| {})
+    }
+
+    /// Returns true at most once per interval.
     pub fn may_raise_alarm(&self) -> bool {
         let mut alarmed = self.alarmed.lock();
         let due = alarmed.is_none_or(|last| last.elapsed() >= ALARM_PAUSE);
@@ -155,8 +219,9 @@ impl Runs {
     }
 
     /// Every member's last run that this node knows of.
-    pub fn all(&self) -> BTreeMap<MemberId, LastRun> {
-        self.known.lock().clone()
+    pub fn all(&self) -> BTreeMap<MemberId, BootRecord> {
+        let known = self.known.lock().clone();
+        known.into_iter().map(|(member, record)| (member, self.with_applied(member, record))).collect()
     }
 
     /// Every member's addresses for clients, as far as this node knows them.
@@ -165,7 +230,7 @@ impl Runs {
     }
 
     /// Accepts those runs that descend from what is known; on disk when it returns.
-    pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, LastRun)>) -> io::Result<()> {
+    pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, BootRecord)>) -> io::Result<()> {
         self.change(|known| {
             for (member, last) in runs {
                 let is_withdrawn = self.withdrawn.lock().get(&member) == Some(&last.run);
@@ -195,24 +260,20 @@ impl Runs {
         })
     }
 
-    /// Accepts a run wherever it descends from; on disk when it returns.
-    pub fn adopt(&self, member: MemberId, last: LastRun) -> io::Result<()> {
-        self.change(|known| drop(known.insert(member, last)))
-    }
-
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, LastRun>)) -> io::Result<()> {
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, BootRecord>)) -> io::Result<()> {
         // Known once it is on disk: what only memory knows, a restart forgets.
         let mut next = self.all();
         change(&mut next);
         if next == *self.known.lock() {
             return Ok(());
         }
-        let entry = |(member, last): (&MemberId, &LastRun)| pb::PeerRun {
+        let entry = |(member, last): (&MemberId, &BootRecord)| pb::PeerRun {
             member: member.0,
             starts: last.run.starts,
             nonce: last.run.nonce,
             ancestors: last.ancestors.clone(),
             first_term: last.first_term,
+            applied: last.applied,
             client_urls: last.client_urls.clone(),
             url: last.url.clone(),
         };
@@ -221,6 +282,12 @@ impl Runs {
         *self.known.lock() = next;
         Ok(())
     }
+}
+
+fn decode(stored: pb::PeerRun) -> (MemberId, BootRecord) {
+    let pb::PeerRun { member, starts, nonce, ancestors, first_term, applied, client_urls, url } = stored;
+    let run = Run { starts, nonce };
+    (MemberId(member), BootRecord { run, ancestors, first_term, log_end: None, applied, client_urls, url })
 }
 
 #[cfg(test)]
@@ -233,16 +300,16 @@ mod tests {
 
     const PEER: MemberId = MemberId(7);
 
-    fn run(starts: u64, nonce: u64) -> LastRun {
-        LastRun { run: Run { starts, nonce }, ..LastRun::default() }
+    fn run(starts: u64, nonce: u64) -> BootRecord {
+        BootRecord { run: Run { starts, nonce }, ..BootRecord::default() }
     }
 
-    fn accept(runs: &Runs, last: LastRun) -> io::Result<()> {
+    fn accept(runs: &PeerBoots, last: BootRecord) -> io::Result<()> {
         runs.learn([(PEER, last)])
     }
 
-    fn load(disk: &FakeDisk) -> Runs {
-        Runs::load(Arc::new(disk.boot())).expect("loads")
+    fn load(disk: &FakeDisk) -> PeerBoots {
+        PeerBoots::load(Arc::new(disk.boot())).expect("loads")
     }
 
     #[test]
@@ -253,14 +320,14 @@ mod tests {
         let known = Run { starts: 3, nonce: 1 };
         assert_eq!(runs.classify(PEER, &run(3, 1)), Verdict::Known);
         assert_eq!(runs.classify(PEER, &run(4, 2)), Verdict::Newer);
-        assert_eq!(runs.classify(PEER, &run(3, 2)), Verdict::Copy { known, first_term: 0 });
-        assert_eq!(runs.classify(PEER, &run(2, 1)), Verdict::Copy { known, first_term: 0 });
+        assert_eq!(runs.classify(PEER, &run(3, 2)), Verdict::Copy { known });
+        assert_eq!(runs.classify(PEER, &run(2, 1)), Verdict::Copy { known });
     }
 
     #[test]
     fn a_copy_does_not_become_the_original_by_restarting() {
         let disk = FakeDisk::new();
-        let after = |ancestors: &[u64]| LastRun { ancestors: ancestors.to_vec(), ..run(5, 99) };
+        let after = |ancestors: &[u64]| BootRecord { ancestors: ancestors.to_vec(), ..run(5, 99) };
         accept(&load(&disk), run(3, 30)).expect("accepted");
         let (runs, copy) = (load(&disk), after(&[20, 31, 41]));
         assert!(matches!(runs.classify(PEER, &copy), Verdict::Copy { .. }));
@@ -269,8 +336,23 @@ mod tests {
 
         accept(&runs, copy.clone()).expect("a member that did not know run 3 tells of the copy");
         assert_eq!(load(&disk).classify(PEER, &run(3, 30)), Verdict::Known, "the evidence stays");
-        runs.adopt(PEER, copy.clone()).expect("the cluster has gone on with it");
-        assert_eq!(load(&disk).classify(PEER, &copy), Verdict::Known);
+    }
+
+    #[test]
+    fn a_copy_of_a_running_node_is_told_by_its_log() {
+        let disk = FakeDisk::new();
+        let boots = load(&disk);
+        accept(&boots, run(3, 30)).expect("accepted");
+        boots.applied_by(PEER, run(3, 30).run).store(9, Ordering::Relaxed);
+        let next = |log_end| BootRecord { ancestors: vec![30], log_end, ..run(4, 40) };
+        assert_eq!(boots.classify(PEER, &next(Some(8))), Verdict::LostEntries { applied: 9 });
+        assert_eq!(boots.classify(PEER, &next(Some(9))), Verdict::Newer);
+        assert_eq!(boots.classify(PEER, &next(None)), Verdict::Newer, "an older version");
+
+        assert!(boots.has_unsaved(PEER));
+        boots.save().expect("saved");
+        assert!(!boots.has_unsaved(PEER));
+        assert_eq!(load(&disk).classify(PEER, &next(Some(8))), Verdict::LostEntries { applied: 9 });
     }
 
     #[test]
@@ -293,8 +375,8 @@ mod tests {
     #[test]
     fn the_addresses_for_clients_survive_a_restart() {
         let disk = FakeDisk::new();
-        let at = |starts, url: &str| LastRun { client_urls: vec![url.to_owned()], ..run(starts, 1) };
-        let known = |runs: &Runs| runs.client_urls().remove(&PEER).unwrap_or_default();
+        let at = |starts, url: &str| BootRecord { client_urls: vec![url.to_owned()], ..run(starts, 1) };
+        let known = |runs: &PeerBoots| runs.client_urls().remove(&PEER).unwrap_or_default();
         // An older version has written the run down without the addresses.
         accept(&load(&disk), run(3, 1)).expect("accepted");
         let runs = load(&disk);

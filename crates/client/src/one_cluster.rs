@@ -1,0 +1,159 @@
+//! Keeps a client with several endpoints within one cluster.
+//!
+//! Two clusters have different keys and locks, so a client that used whichever answers first would lose writes
+//! without an error. Before its first request, a client therefore compares the clusters of its endpoints, and refuses
+//! to work if they differ. From then on, each request names that cluster, so a node that has come to belong to
+//! another one refuses it, and counts as unreachable. If the whole cluster was replaced, the client follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::{Response, StatusCode};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::client::lock;
+use crate::reply::CLUSTER;
+use crate::transport::{Ask, SendError};
+use crate::{Client, Error};
+
+/// The time for the other endpoints after the first one has answered, so that a paused node costs little.
+const GRACE: Duration = Duration::from_millis(200);
+/// An emptied node may have a cluster of its own for this long, before it rejoins the one that calls it.
+const REJOIN_TIME: Duration = Duration::from_millis(500);
+
+/// The cluster that a client uses.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Home {
+    /// `None` if its nodes do not say, as before their first election.
+    id: Option<String>,
+    /// The number of endpoints that belonged to it.
+    endpoints: usize,
+}
+
+/// The cluster of each endpoint that answers, if it names one.
+type Survey = BTreeMap<String, Option<String>>;
+
+impl Client {
+    /// Fails if the endpoints belong to different clusters. All calls for keys, leases and operators do this first.
+    /// After one success, it returns at once.
+    pub async fn check_endpoints(&self) -> Result<(), Error> {
+        if self.inner.endpoints.len() == 1 || lock(&self.inner.home).is_some() {
+            return Ok(());
+        }
+        let mut survey = self.survey().await;
+        if clusters(&survey).len() > 1 {
+            tokio::time::sleep(REJOIN_TIME).await;
+            survey = self.survey().await;
+        }
+
+        let clusters = clusters(&survey);
+        if clusters.len() > 1 {
+            let groups: Vec<String> = clusters.values().map(|endpoints| endpoints.join(",")).collect();
+            return Err(Error::Invalid {
+                message: format!("the endpoints belong to different clusters: {}", groups.join(" and ")),
+                hint: Some(
+                    "name only the nodes of one cluster; `bellwether doctor` shows each of them".to_owned(),
+                ),
+            });
+        }
+        // If nobody answers, the call itself says why.
+        if !survey.is_empty() {
+            let home = clusters
+                .into_iter()
+                .next()
+                .map(|(id, at)| Home { id: Some(id.clone()), endpoints: at.len() });
+            *lock(&self.inner.home) = Some(home.unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// Sends a request with `send`, unless `node` belongs to another cluster.
+    pub(crate) async fn within_cluster<B, F: Future<Output = Result<Response<B>, SendError>>>(
+        &self,
+        node: &str,
+        ask: &Ask,
+        send: impl Fn(Ask) -> F,
+    ) -> Result<Response<B>, SendError> {
+        let id = self.home_id();
+        let response = send(naming(ask, id.clone())).await?;
+        if id.is_none() || response.status() != StatusCode::GONE {
+            return Ok(response);
+        }
+
+        // The same status reports a compacted revision.
+        let theirs = self.whole_status_of(node).await.ok().and_then(|status| status.cluster_id);
+        if theirs.is_none() || theirs == id {
+            return Ok(response);
+        }
+        match self.accepts(theirs.as_deref()).await {
+            true => send(naming(ask, theirs)).await,
+            false => Err(SendError::NotSent(ANOTHER_CLUSTER.to_owned())),
+        }
+    }
+
+    /// Whether this client may use a node of this cluster: it is the client's own, or has replaced that.
+    pub(crate) async fn accepts(&self, id: Option<&str>) -> bool {
+        let home = lock(&self.inner.home).clone();
+        let Some((id, home)) = id.zip(home) else { return true };
+        if home.id.as_deref() == Some(id) {
+            return true;
+        }
+
+        // A single stranger is no replacement, even if the client's own cluster is down at the moment.
+        let survey = self.survey().await;
+        let clusters = clusters(&survey);
+        let endpoints = clusters.iter().find(|(other, _)| **other == id).map_or(0, |(_, at)| at.len());
+        let has_replaced = clusters.len() == 1 && endpoints > home.endpoints / 2;
+        if has_replaced {
+            *lock(&self.inner.home) = Some(Home { id: Some(id.to_owned()), endpoints });
+        }
+        has_replaced
+    }
+
+    fn home_id(&self) -> Option<String> {
+        lock(&self.inner.home).as_ref()?.id.clone()
+    }
+
+    async fn survey(&self) -> Survey {
+        let mut asked = JoinSet::new();
+        for endpoint in BTreeSet::from_iter(self.inner.endpoints.clone()) {
+            let client = self.clone();
+            asked.spawn(async move { (client.whole_status_of(&endpoint).await, endpoint) });
+        }
+
+        let mut survey = Survey::new();
+        let mut deadline = None;
+        loop {
+            let next = match deadline {
+                None => asked.join_next().await,
+                Some(deadline) => timeout_at(deadline, asked.join_next()).await.ok().flatten(),
+            };
+            let Some(answer) = next else { return survey };
+            if let Ok((Ok(status), endpoint)) = answer {
+                deadline = deadline.or(Some(Instant::now() + GRACE));
+                survey.insert(endpoint, status.cluster_id);
+            }
+        }
+    }
+}
+
+pub(crate) const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
+
+/// The endpoints of each cluster.
+fn clusters(survey: &Survey) -> BTreeMap<&String, Vec<&str>> {
+    let mut clusters: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+    for (endpoint, id) in survey {
+        id.iter().for_each(|id| clusters.entry(id).or_default().push(endpoint));
+    }
+    clusters
+}
+
+/// A request that continues from an earlier reply names its cluster already.
+fn naming(ask: &Ask, cluster: Option<String>) -> Ask {
+    let mut ask = ask.clone();
+    if ask.headers.iter().all(|(name, _)| *name != CLUSTER) {
+        ask.headers.extend(cluster.map(|id| (CLUSTER, id)));
+    }
+    ask
+}

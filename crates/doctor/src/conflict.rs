@@ -1,0 +1,131 @@
+//! Nodes that are configured as one cluster, but have different histories.
+//!
+//! A node reports this among its facts. The same words describe it in the log, in refusals and in findings.
+
+use std::fmt;
+
+use chrono::DateTime;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::words;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Conflict {
+    /// One for each history, so at least two.
+    pub sides: Vec<Side>,
+}
+
+/// The nodes that share one history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Side {
+    /// The node with the longest log comes first.
+    pub nodes: Vec<SideNode>,
+    /// Two sides have the same id if a rollback has forked their cluster.
+    pub cluster_id: String,
+    pub keys: u64,
+    /// 0 if it is not known.
+    pub revision: u64,
+    /// In milliseconds since the Unix epoch.
+    pub newest_write_ms: Option<u64>,
+    /// Its nodes could continue as they are. Otherwise their data can only start a new cluster.
+    pub has_quorum: bool,
+    pub is_serving: bool,
+    /// Its nodes do not answer, so the figures are from earlier.
+    pub is_silent: bool,
+    /// Its own settings and members name none of the other nodes, so it ignores them.
+    pub is_unrelated: bool,
+    pub is_rolled_back: bool,
+    pub is_restored: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SideNode {
+    pub node_id: String,
+    /// The URL for clients.
+    pub url: String,
+    pub peer_url: String,
+}
+
+impl Conflict {
+    /// Whether two sides belong to the same cluster.
+    pub fn is_fork(&self) -> bool {
+        let has_twin =
+            |side: &Side| self.sides.iter().filter(|it| it.cluster_id == side.cluster_id).count() > 1;
+        self.sides.iter().any(has_twin)
+    }
+
+    /// The fault in a few words.
+    pub fn cause(&self) -> &'static str {
+        match self.is_fork() {
+            true => "a data directory was rolled back, so the nodes have different histories",
+            false => "the nodes belong to different clusters",
+        }
+    }
+
+    /// The number of nodes that answer. The node that sees most of them has the best picture.
+    pub fn answering(&self) -> usize {
+        self.sides.iter().filter(|side| !side.is_silent).map(|side| side.nodes.len()).sum()
+    }
+
+    /// The sides whose data an operator can choose to keep. An unrelated cluster would not give up its data, and one
+    /// that serves has no reason to join it.
+    pub fn choices(&self) -> impl Iterator<Item = &Side> {
+        self.sides.iter().filter(|kept| {
+            let stays = |other: &Side| other.is_unrelated || (kept.is_unrelated && other.is_serving);
+            !kept.is_silent && !self.sides.iter().filter(|side| side != kept).any(stays)
+        })
+    }
+
+    /// The side of the node with this name.
+    pub fn side_of(&self, node: &str) -> Result<&Side, String> {
+        let mut sides = self.sides.iter().filter(|side| side.has(node));
+        match (sides.next(), sides.next()) {
+            (Some(side), None) => Ok(side),
+            (Some(_), Some(_)) => {
+                Err(format!("two sides have a node called {node}: name another of their nodes"))
+            }
+            (None, _) => Err(format!("{node} is not part of the conflict: {self}")),
+        }
+    }
+}
+
+impl Side {
+    pub fn has(&self, node: &str) -> bool {
+        self.nodes.iter().any(|it| it.node_id == node)
+    }
+
+    /// `node-1 and node-2`.
+    pub fn names(&self) -> String {
+        let mut names: Vec<String> = self.nodes.iter().map(|node| node.node_id.clone()).collect();
+        names.sort();
+        if names.is_empty() { "another cluster".to_owned() } else { words::list(&names) }
+    }
+
+    /// `51 keys, revision 52, newest write at 2026-01-31 12:00:00 UTC, serving`.
+    pub fn summary(&self) -> String {
+        let time = self.newest_write_ms.and_then(|ms| DateTime::from_timestamp_millis(ms.try_into().ok()?));
+        let parts = [
+            (self.revision > 0)
+                .then(|| format!("{}, revision {}", words::count(self.keys, "key"), self.revision)),
+            time.map(|time| format!("newest write at {}", time.format("%Y-%m-%d %H:%M:%S UTC"))),
+            self.is_restored.then(|| "restored from a backup".to_owned()),
+            self.is_rolled_back.then(|| "rolled back".to_owned()),
+            self.is_serving.then(|| "serving".to_owned()),
+            self.is_silent.then(|| "not answering".to_owned()),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// All sides, without ids or addresses, so a client that has not logged in may see it.
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sides: Vec<String> =
+            self.sides.iter().map(|side| format!("{} ({})", side.names(), side.summary())).collect();
+        f.write_str(&sides.join(" against "))
+    }
+}

@@ -1,0 +1,131 @@
+//! Decides for a node without a cluster whether it joins one, and which, or may bootstrap one.
+//!
+//! `bootstrap::decide` agrees on a new cluster with the nodes in `PEERS`. But those are not the only nodes that may
+//! have data: the first node of a cluster that grew by `--join` has no `PEERS` at all. So a node also counts the
+//! members that call it, the nodes that it has left its last cluster for, and any data that was set aside.
+
+use std::time::Duration;
+
+use bellwether_base::advice::RESTORE_KEPT_DATA;
+use bellwether_base::proto::data::Departure;
+use bellwether_base::types::ClusterId;
+
+use super::planted::{Mistake, is_made};
+use super::{Arbiter, Link, Report, State};
+use crate::membership::bootstrap::decide::{self, Answer, Me, NoAnswer, Step};
+use crate::membership::bootstrap::founding::FoundingSet;
+
+/// The time in which a running cluster calls a member whose port has just opened: a redial and a few heartbeats.
+const CALL_TIMEOUT: Duration = Duration::from_millis(200);
+
+pub struct Newcomer {
+    pub me: Me,
+    /// The way in which this directory has left its last cluster.
+    pub departure: Option<Departure>,
+    /// The subdirectories in which it keeps the data of former members.
+    pub kept: Vec<String>,
+    /// Whether its settings are those of a node that other machines reach.
+    pub is_exposed: bool,
+    pub uptime: Duration,
+}
+
+/// What a newcomer has found at one address.
+#[derive(Clone)]
+pub struct Found {
+    pub url: String,
+    pub link: Link,
+    pub answer: Result<Answer, NoAnswer>,
+    /// Present if the node there has a cluster.
+    pub report: Option<Report>,
+    pub kept: Vec<String>,
+}
+
+impl Arbiter {
+    /// Decides for a node without a cluster.
+    pub fn on_search(newcomer: &Newcomer, found: &[Found]) -> Step {
+        let Newcomer { me, departure, .. } = newcomer;
+        let is_target =
+            |it: &&Found| departure.as_ref().is_some_and(|departure| departure.urls.contains(&it.url));
+        let peers = answers(found.iter().filter(|it| it.link.is_in_settings));
+
+        // The initial members may have begun a moment before this node.
+        let recorded = me.recorded.as_ref().map(FoundingSet::cluster);
+        if found.iter().any(|it| it.report.as_ref().is_some_and(|report| Some(report.cluster) == recorded)) {
+            return decide::decide(me, &peers);
+        }
+
+        let is_candidate = |it: &&Found| {
+            let Some(report) = &it.report else { return false };
+            let knows_me = it.link.called_as.is_some_and(|id| report.members.get(&id) == Some(&me.name));
+            let is_avoided = departure.as_ref().is_some_and(|departure| departure.avoids == report.cluster.0);
+            let is_linked =
+                it.link.is_in_settings || is_target(it) || (knows_me && !is_made(Mistake::CallersIgnored));
+            is_linked && !is_avoided && !me.refused.contains(&report.cluster)
+        };
+        let mut candidates: Vec<&Found> = found.iter().filter(is_candidate).collect();
+        if candidates.iter().any(is_target) {
+            let chosen: Vec<ClusterId> =
+                candidates.iter().copied().filter(is_target).filter_map(cluster_of).collect();
+            candidates.retain(|it| cluster_of(it).is_some_and(|cluster| chosen.contains(&cluster)));
+        } else if let Some(target) =
+            found.iter().filter(is_target).find(|it| it.answer.is_err() || it.report.is_some())
+        {
+            return Step::Wait(format!(
+                "waiting for the cluster at {}, which this node is to join. If that is gone for good, start this node with another DATA_DIR",
+                target.url
+            ));
+        }
+        if !candidates.is_empty() {
+            return join(newcomer, candidates);
+        }
+
+        obstacle(newcomer, found).map_or_else(|| decide::decide(me, &peers), Step::Wait)
+    }
+}
+
+fn cluster_of(found: &Found) -> Option<ClusterId> {
+    found.report.as_ref().map(|report| report.cluster)
+}
+
+fn answers<'a>(found: impl Iterator<Item = &'a Found>) -> Vec<(String, Result<Answer, NoAnswer>)> {
+    found.map(|it| (it.url.clone(), it.answer.clone())).collect()
+}
+
+fn join(newcomer: &Newcomer, mut candidates: Vec<&Found>) -> Step {
+    // Clusters that have met have decided among themselves which one serves.
+    let is_serving =
+        |it: &&Found| it.report.as_ref().is_some_and(|report| report.stance.state == State::Serving);
+    if candidates.iter().any(is_serving) {
+        candidates.retain(is_serving);
+    }
+    // Only two entries of `PEERS` for one node are a mistake.
+    let member_of = |it: &Found| it.report.as_ref().map(|report| (report.cluster, report.member));
+    candidates.sort_by_key(|it| (member_of(it), !it.link.is_in_settings));
+    candidates.dedup_by(|later, first| member_of(later) == member_of(first) && !later.link.is_in_settings);
+
+    let me = Me { may_be_new: newcomer.me.may_be_new || newcomer.departure.is_some(), ..newcomer.me.clone() };
+    let step = decide::decide(&me, &answers(candidates.into_iter()));
+    assert!(!matches!(step, Step::Record { .. } | Step::Begin), "nobody bootstraps beside a cluster");
+    step
+}
+
+/// The reason why this node must not bootstrap, although it has found no cluster to join.
+fn obstacle(newcomer: &Newcomer, found: &[Found]) -> Option<String> {
+    let own = newcomer.kept.last().map(|place| (&newcomer.me.name, place));
+    let peers = found.iter().filter(|it| it.link.is_in_settings);
+    let mut others = peers.clone().filter_map(|it| Some((&it.answer.as_ref().ok()?.name, it.kept.last()?)));
+    if let Some((name, place)) = own.or_else(|| others.next()) {
+        return Some(format!(
+            "waiting for a cluster to join: a new one would hide the data that {name} keeps in DATA_DIR/{place}. {RESTORE_KEPT_DATA}"
+        ));
+    }
+
+    let avoided = newcomer.departure.as_ref().map(|departure| ClusterId(departure.avoids));
+    if let Some(peer) = peers.clone().find(|it| it.report.is_some() && cluster_of(it) == avoided) {
+        return Some(format!("waiting: {} still belongs to the cluster that this node has left", peer.url));
+    }
+
+    // A node with peers asks them anyway, and one that only this machine reaches should start at once.
+    let may_be_called = peers.count() == 0 && newcomer.is_exposed && newcomer.me.recorded.is_none();
+    (may_be_called && newcomer.uptime < CALL_TIMEOUT).then(|| "starting".to_owned())
+}

@@ -1,0 +1,408 @@
+//! Takes three voters and a learner through every short sequence of an operator's actions.
+//!
+//! After each action the nodes settle, the rules of `docs/reference/guarantees.md` are checked, and every leader
+//! acknowledges a write. Then an operator follows the advice, once for each choice that it offers, and must end with one
+//! working cluster. `model` has the nodes.
+
+mod model;
+
+use std::collections::BTreeSet;
+
+use bellwether_doctor::{Conflict, Side};
+
+use self::model::{Change, Directory, NODES, Settings, Site, node_of};
+use super::State;
+use super::planted::{MADE, Mistake};
+
+const VOTERS: &[usize] = &[0, 1, 2];
+const LEARNER: usize = 3;
+/// More steps than any advice needs: one for each conflict, a recovery, and the return of each node.
+const MAX_ADVICE: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Snapshot {
+    /// Of all nodes, while they were stopped.
+    Cold,
+    /// Of one stopped node after the other.
+    Staggered,
+    /// Of running nodes, which have not restarted since.
+    Live,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Act {
+    /// Stops these nodes, or starts them if the first one is stopped.
+    Switch(&'static [usize]),
+    Restart(&'static [usize]),
+    Wipe(&'static [usize]),
+    Restore(&'static [usize]),
+    RestoreOtherBackup(&'static [usize]),
+    Recover(&'static [usize]),
+    RollBack(Snapshot, &'static [usize]),
+    Configure(Settings, &'static [usize]),
+    /// Removes these members, and stops their nodes.
+    ScaleDown(&'static [usize]),
+}
+
+const ACTS: [Act; 27] = [
+    Act::Switch(&[0]),
+    Act::Switch(&[2]),
+    Act::Switch(&[LEARNER]),
+    Act::Switch(&[1, 2]),
+    Act::Switch(&[1, 2, LEARNER]),
+    Act::Restart(&[0, 1, 2, LEARNER]),
+    Act::Wipe(&[0]),
+    Act::Wipe(&[1]),
+    Act::Wipe(VOTERS),
+    Act::Restore(&[0]),
+    Act::Restore(VOTERS),
+    Act::RestoreOtherBackup(&[1]),
+    Act::Recover(&[0]),
+    Act::Recover(&[LEARNER]),
+    Act::RollBack(Snapshot::Cold, &[0]),
+    Act::RollBack(Snapshot::Cold, &[0, 1]),
+    Act::RollBack(Snapshot::Cold, VOTERS),
+    Act::RollBack(Snapshot::Staggered, VOTERS),
+    Act::RollBack(Snapshot::Live, &[0]),
+    Act::RollBack(Snapshot::Live, &[1]),
+    Act::RollBack(Snapshot::Live, VOTERS),
+    Act::Configure(Settings::Alone, &[0]),
+    Act::Configure(Settings::Peers, VOTERS),
+    Act::Configure(Settings::Join(0), &[1]),
+    Act::Configure(Settings::Join(1), &[0]),
+    Act::ScaleDown(&[2]),
+    Act::ScaleDown(&[1, 2, LEARNER]),
+];
+
+impl Act {
+    fn nodes(self) -> &'static [usize] {
+        match self {
+            Act::Switch(nodes)
+            | Act::Restart(nodes)
+            | Act::Wipe(nodes)
+            | Act::Restore(nodes)
+            | Act::RestoreOtherBackup(nodes)
+            | Act::Recover(nodes)
+            | Act::RollBack(_, nodes)
+            | Act::Configure(_, nodes)
+            | Act::ScaleDown(nodes) => nodes,
+        }
+    }
+}
+
+/// What the operator has in the drawer.
+struct Archive {
+    snapshots: Vec<(Snapshot, Vec<Directory>)>,
+    backups: [Vec<u64>; 2],
+}
+
+type Verdict = Result<(), String>;
+
+fn write(site: &mut Site) {
+    for leader in site.leaders() {
+        let write = site.next();
+        site.append(leader, Change::Write(write));
+    }
+    site.replicate();
+}
+
+fn restart(site: &mut Site, nodes: &[usize]) {
+    nodes.iter().for_each(|node| site.machines[*node].process = None);
+    site.settle();
+    write(site);
+}
+
+/// A cluster with a past, in which the snapshots and backups were made.
+fn set_up(settings: [Settings; NODES]) -> (Site, Archive) {
+    let mut site = Site::new(settings);
+    for node in 0..NODES {
+        site.machines[node].is_on = true;
+        restart(&mut site, &[]);
+    }
+    let directories =
+        |site: &Site| site.machines.iter().map(|machine| machine.dir.clone()).collect::<Vec<_>>();
+    let older_backup = site.machines[0].dir.writes();
+
+    let cold = directories(&site);
+    restart(&mut site, &[0, 1, 2, LEARNER]);
+    let mut staggered = Vec::new();
+    for node in 0..NODES {
+        staggered.push(site.machines[node].dir.clone());
+        restart(&mut site, &[node]);
+    }
+    let live = directories(&site);
+    let backup = site.machines[0].dir.writes();
+    write(&mut site);
+
+    assert!(is_one_cluster(&site), "{settings:?} makes no cluster");
+    let snapshots = vec![(Snapshot::Cold, cold), (Snapshot::Staggered, staggered), (Snapshot::Live, live)];
+    (site, Archive { snapshots, backups: [backup, older_backup] })
+}
+
+fn perform(site: &mut Site, archive: &Archive, act: Act) {
+    let is_on = site.machines[act.nodes()[0]].is_on;
+    for node in act.nodes().iter().copied() {
+        match act {
+            Act::Switch(_) => site.machines[node].is_on = !is_on,
+            Act::Restart(_) => {}
+            Act::Wipe(_) => site.machines[node].dir = Directory::default(),
+            Act::Restore(_) => site.machines[node].dir = site.restored(node, &archive.backups[0]),
+            Act::RestoreOtherBackup(_) => site.machines[node].dir = site.restored(node, &archive.backups[1]),
+            Act::Recover(_) => {
+                site.machines[node].dir = site.restored(node, &site.machines[node].dir.writes())
+            }
+            Act::RollBack(kind, _) => {
+                let (_, snapshot) =
+                    archive.snapshots.iter().find(|(taken, _)| *taken == kind).expect("it was taken");
+                site.machines[node].dir = snapshot[node].clone();
+            }
+            Act::Configure(settings, _) => site.machines[node].settings = settings,
+            Act::ScaleDown(_) => {
+                remove(site, node);
+                site.machines[node].is_on = false;
+            }
+        }
+        site.machines[node].process = None;
+    }
+}
+
+fn remove(site: &mut Site, node: usize) {
+    let Some(leader) = site.acknowledges(node) else { return };
+    let mut members = site.machines[leader].dir.members().to_vec();
+    members.retain(|member| member.node != node);
+    if members.iter().any(|member| member.is_voter) {
+        site.append(leader, Change::Members(members));
+        site.settle();
+    }
+}
+
+fn is_one_cluster(site: &Site) -> bool {
+    let is_sound = |node: usize| {
+        let has_no_conflict = site.machines[node].process.as_ref().is_some_and(|it| it.conflict.is_none());
+        has_no_conflict && site.acknowledges(node).is_some()
+    };
+    site.leaders().len() == 1 && (0..NODES).all(is_sound)
+}
+
+/// Whether the settings or the members of one node name the other.
+fn names(site: &Site, node: usize, other: usize) -> bool {
+    site.peers(node).contains(&other) || site.machines[node].dir.members().iter().any(|it| it.node == other)
+}
+
+/// The rules that hold in every settled state.
+fn check_state(site: &Site) -> Verdict {
+    site.violation.clone().map_or(Ok(()), Err)?;
+    for (a, b) in (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))) {
+        let Some(leader) = site.acknowledges(a) else { continue };
+        // A cluster is not stopped by a stranger at an address that only its settings still have.
+        let is_member = |of: usize, at: usize| site.machines[of].dir.members().iter().any(|it| it.node == at);
+        let are_one = is_member(a, b) || is_member(b, a) || (names(site, a, b) && names(site, b, a));
+        if are_one && site.acknowledges(b).is_some_and(|other| other != leader) {
+            return Err(format!("n{a} and n{b} acknowledge writes in two histories"));
+        }
+
+        let (own, other) = (&site.machines[leader].dir, &site.machines[b].dir);
+        let is_stranger = site.state(b).is_some() && other.ids.map(|ids| ids.0) != own.ids.map(|ids| ids.0);
+        if are_one && is_stranger && own.writes().is_empty() && !other.writes().is_empty() {
+            return Err(format!("the empty cluster of n{a} stands beside the data of n{b}"));
+        }
+    }
+    Ok(())
+}
+
+/// The rules that compare the state after an action with the one before it.
+fn check_change(before: &Site, after: &Site, act: Act) -> Verdict {
+    let [leader] = before.leaders()[..] else { return Ok(()) };
+    let dir = &before.machines[leader].dir;
+    let last_write = *dir.writes().last().expect("each leader has written");
+    let continues = |leader: &usize| after.machines[*leader].dir.writes().contains(&last_write);
+
+    let voters: Vec<usize> = dir.members().iter().filter(|it| it.is_voter).map(|it| it.node).collect();
+    let is_untouched = |node: &&usize| before.acknowledges(**node).is_some() && !act.nodes().contains(node);
+    let untouched = voters.iter().filter(is_untouched).count();
+    let is_minority = act.nodes().iter().filter(|node| **node != LEARNER).count() < untouched;
+    if untouched > voters.len() / 2 && is_minority && !after.leaders().iter().any(continues) {
+        return Err("a minority or a learner has stopped a quorum".to_owned());
+    }
+
+    if let Act::RollBack(_, [node]) = act {
+        let is_member = after.machines[*node].dir.ids == before.machines[*node].dir.ids;
+        let takes_part = after.machines[*node].process.as_ref().is_some_and(|it| it.is_cleared);
+        let is_witnessed = is_member && untouched > 0 && before.acknowledges(*node).is_some();
+        if is_witnessed && takes_part {
+            return Err(format!("n{node} votes, although it has forgotten acknowledgements"));
+        }
+    }
+
+    // Stopping the winner must not revive a cluster that has given way to it.
+    let is_loser = |node: &usize| {
+        let is_own_member = before.machines[*node].dir.members().iter().any(|it| it.node == leader);
+        before.state(*node) == Some(State::Held) && is_own_member && before.machines[*node].dir.ids != dir.ids
+    };
+    let stops = matches!(act, Act::Switch(nodes) if before.machines[nodes[0]].is_on);
+    if stops && after.leaders().iter().filter(|it| !continues(it)).any(is_loser) {
+        return Err("an old cluster has revived".to_owned());
+    }
+    Ok(())
+}
+
+/// Does what `doctor` and the logs say. `choice` selects among the sides of the first conflict. Returns their number.
+fn follow_advice(mut site: Site, choice: usize) -> Result<usize, String> {
+    site.machines.iter_mut().for_each(|machine| machine.is_on = true);
+    let mut choices = None;
+    for _ in 0..MAX_ADVICE {
+        site.settle();
+        check_state(&site)?;
+        if is_one_cluster(&site) {
+            return Ok(choices.unwrap_or(1));
+        }
+
+        let conflicts = site.machines.iter().filter_map(|it| it.process.as_ref()?.conflict.as_ref());
+        match (
+            conflicts.max_by_key(|conflict| conflict.answering()).cloned(),
+            site.leaders().first().copied(),
+        ) {
+            (Some(conflict), _) => {
+                let sides: Vec<&Side> = conflict.choices().collect();
+                let choice = if choices.is_none() { choice } else { 0 };
+                choices.get_or_insert(sides.len());
+                match sides.get(choice) {
+                    Some(kept) => resolve(&mut site, &conflict, kept)?,
+                    None => rejoin_others(&mut site),
+                }
+            }
+            (None, Some(_)) => rejoin_others(&mut site),
+            (None, None) => recover(&mut site),
+        }
+    }
+    Err(format!("the advice leads nowhere, after choice {choice}"))
+}
+
+fn resolve(site: &mut Site, conflict: &Conflict, kept: &Side) -> Verdict {
+    let keep = &kept.nodes[0].node_id;
+    let writes: BTreeSet<u64> = site.machines.iter().flat_map(|machine| machine.dir.writes()).collect();
+    let chosen = site.machines[node_of(keep)].dir.writes();
+    for side in conflict.sides.iter().filter(|side| !side.is_silent && !(*side == kept && side.is_serving)) {
+        for node in &side.nodes {
+            site.resolve(node_of(&node.node_id), conflict, keep, !kept.has_quorum)?;
+        }
+    }
+    site.settle();
+
+    let dirs = site.machines.iter().map(|machine| &machine.dir);
+    let on_disk: BTreeSet<u64> = dirs.flat_map(|dir| [dir.writes(), dir.kept.concat()].concat()).collect();
+    if !writes.is_subset(&on_disk) {
+        return Err("the choice has deleted data".to_owned());
+    }
+    match site.acknowledges(node_of(keep)).map(|leader| site.machines[leader].dir.writes()) {
+        Some(served) if !served.starts_with(&chosen) => Err(format!("the data of {keep} was not kept")),
+        _ => Ok(()),
+    }
+}
+
+/// Nodes that have ended, are in alarm or wait for a cluster that is gone get an empty directory, and join.
+fn rejoin_others(site: &mut Site) {
+    let size = |leader: &usize| (0..NODES).filter(|node| site.acknowledges(*node) == Some(*leader)).count();
+    let Some(leader) = site.leaders().into_iter().max_by_key(size) else { return recover(site) };
+    for node in 0..NODES {
+        if site.acknowledges(node) != Some(leader) {
+            site.machines[node].dir = Directory::default();
+            site.machines[node].settings = Settings::Join(leader);
+            site.machines[node].process = None;
+        }
+    }
+}
+
+/// Makes a new cluster from the directory with the most data.
+fn recover(site: &mut Site) {
+    let dirs = site.machines.iter().map(|machine| &machine.dir);
+    let writes = dirs.flat_map(|dir| dir.kept.iter().cloned().chain([dir.writes()])).max_by_key(Vec::len);
+    for node in 0..NODES {
+        site.machines[node].dir = Directory::default();
+        site.machines[node].settings = if node == 0 { Settings::Alone } else { Settings::Join(0) };
+        site.machines[node].process = None;
+    }
+    site.machines[0].dir = site.restored(0, &writes.unwrap_or_default());
+}
+
+/// Returns the number of sequences that it has tried.
+fn walk(site: &Site, archive: &Archive, path: &mut Vec<Act>, depth: usize) -> Result<usize, String> {
+    let mut sequences = 0;
+    for act in ACTS {
+        path.push(act);
+        let mut next = site.clone();
+        perform(&mut next, archive, act);
+        next.settle();
+        let checked = check_state(&next).and_then(|()| check_change(site, &next, act)).and_then(|()| {
+            write(&mut next);
+            let choices = follow_advice(next.clone(), 0)?;
+            (1..choices).try_for_each(|choice| follow_advice(next.clone(), choice).map(drop))
+        });
+        checked.map_err(|why| format!("{why}: {path:?}"))?;
+
+        sequences += 1;
+        if depth > 1 {
+            sequences += walk(&next, archive, path, depth - 1)?;
+        }
+        path.pop();
+    }
+    Ok(sequences)
+}
+
+fn explore(depth: usize) -> Result<usize, String> {
+    use Settings::{Alone, Join, Peers, Pod};
+    let mut sequences = 0;
+    for settings in
+        [[Peers, Peers, Peers, Join(0)], [Alone, Join(0), Join(0), Join(0)], [Pod, Pod, Pod, Join(0)]]
+    {
+        let (site, archive) = set_up(settings);
+        let walked = walk(&site, &archive, &mut Vec::new(), depth);
+        sequences += walked.map_err(|why| format!("{why}, with {settings:?}"))?;
+    }
+    Ok(sequences)
+}
+
+#[test]
+fn any_two_actions_of_an_operator_leave_one_cluster() {
+    assert_eq!(explore(2), Ok(3 * (ACTS.len() + ACTS.len().pow(2))));
+}
+
+#[test]
+#[ignore = "long: .ci/full long"]
+fn any_three_actions_of_an_operator_leave_one_cluster() {
+    assert_eq!(explore(3), Ok(3 * (ACTS.len() + ACTS.len().pow(2) + ACTS.len().pow(3))));
+}
+
+#[test]
+fn every_mistake_of_the_arbiter_is_noticed() {
+    use Act::{Configure, Restart, Restore, RestoreOtherBackup, RollBack, Switch, Wipe};
+    let grown = [Settings::Alone, Settings::Join(0), Settings::Join(0), Settings::Join(0)];
+    let others: &[usize] = &[1, 2, LEARNER];
+    let all: &[usize] = &[0, 1, 2, LEARNER];
+
+    // Each mistake has a beginning from which one more action must expose it.
+    for (mistake, beginning, says) in [
+        (Mistake::TieIgnored, vec![Switch(others), Restore(&[0]), RestoreOtherBackup(&[1])], "two histories"),
+        (Mistake::WinnerDoesNotWait, vec![Switch(others), Wipe(&[0])], "before its rival has stopped"),
+        (Mistake::YieldForgotten, vec![Switch(others), Restore(&[0]), Switch(others)], "revived"),
+        (Mistake::CallersIgnored, vec![], "two histories"),
+        (Mistake::EmptinessIgnored, vec![Configure(Settings::Peers, VOTERS), Restart(all)], "empty cluster"),
+        (
+            Mistake::AnyWitnessWins,
+            vec![Switch(&[LEARNER]), RollBack(Snapshot::Cold, VOTERS)],
+            "stopped a quorum",
+        ),
+        (Mistake::AppliedIgnored, vec![], "forgotten acknowledgements"),
+    ] {
+        let (mut site, archive) = set_up(grown);
+        MADE.set(Some(mistake));
+        for act in &beginning {
+            perform(&mut site, &archive, *act);
+            site.settle();
+            write(&mut site);
+        }
+        let found = walk(&site, &archive, &mut Vec::new(), 2);
+        MADE.set(None);
+        assert!(found.as_ref().is_err_and(|why| why.contains(says)), "{mistake:?}: {found:?}");
+    }
+}

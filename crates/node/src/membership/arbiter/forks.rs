@@ -1,0 +1,185 @@
+//! Finds members of one cluster whose histories have forked, because a directory was put back to an earlier state.
+//!
+//! Such a node has forgotten votes and acknowledgements, so Raft cannot be trusted between it and a *witness*, a
+//! member that knows of its later state. Neither can terms decide, because each branch counts its own. Instead:
+//!
+//! - If the cluster works without the copy, the copy stops for good, and rejoins with an empty directory.
+//! - If the copy already works in a quorum, or a quorum was rolled back and only learners know better, the quorum
+//!   continues. It *overrules* the witness, which is left behind with its data.
+//! - Otherwise the copy is fenced off from consensus, until more members answer or an operator chooses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bellwether_base::proto::data::{Fence, Witness};
+use bellwether_base::types::MemberId;
+
+use super::planted::{Mistake, is_made};
+use super::{Report, State};
+
+pub enum History {
+    /// This node may take part in consensus, although these members take it for a copy.
+    Current {
+        overrules: BTreeSet<MemberId>,
+    },
+    Forked(Fence),
+    /// The cluster works without this copy. The text is the proof that it is one.
+    Superseded(String),
+    Removed,
+}
+
+/// `members` are the other nodes of this cluster that have answered, and `fence` is the last decision.
+pub fn evaluate(
+    me: &Report,
+    members: &[&Report],
+    fence: Option<&Fence>,
+    refusals: &BTreeMap<MemberId, String>,
+) -> History {
+    // The proof fades as the other branch grows, so this decision is never revised.
+    if let Some(fence) = fence.filter(|fence| fence.is_left_behind) {
+        return History::Forked(fence.clone());
+    }
+    let overruling = members.iter().filter(|it| it.stance.overrules.contains(&me.member));
+    let overruling: Vec<Witness> =
+        overruling.filter_map(|it| Some(witness(it, objection(me, it)?))).collect();
+    if !overruling.is_empty() {
+        return History::Forked(Fence { is_left_behind: true, witnesses: overruling });
+    }
+    if members.iter().any(|leader| has_removed(leader, me)) {
+        return History::Removed;
+    }
+
+    let (overruled, witnesses): (Vec<_>, Vec<_>) =
+        witnesses(me, members, fence, refusals).into_iter().partition(|it| is_overruled(it, me, members));
+    let Some(first) = witnesses.first() else { return History::Current { overrules: ids(&overruled) } };
+    if is_made(Mistake::AnyWitnessWins) {
+        return History::Superseded(first.why.clone());
+    }
+
+    let working = members.iter().find(|leader| works_without(me, leader, members, &witnesses));
+    let voting_witnesses = witnesses.iter().filter(|it| it.is_voter).count();
+    let continues = match me.leader.filter(|_| me.stance.state == State::Serving) {
+        Some(leader) if ids(&witnesses).contains(&leader) => false,
+        Some(leader) if working.is_some_and(|it| it.member == leader) => false,
+        Some(leader) => followers(leader, members).max(me.majority()) > voting_witnesses,
+        None => working.is_none() && voting_witnesses == 0 && is_quorum_rolled_back(me, members),
+    };
+    match (continues, working) {
+        (true, _) => History::Current { overrules: &ids(&overruled) | &ids(&witnesses) },
+        (false, Some(_)) => History::Superseded(first.why.clone()),
+        (false, None) => History::Forked(Fence { is_left_behind: false, witnesses }),
+    }
+}
+
+/// The proof that `suspect` runs on an older copy of its directory, if `witness` has one.
+pub fn objection(witness: &Report, suspect: &Report) -> Option<String> {
+    let known = witness.boots.get(&suspect.member)?;
+    let boot = suspect.boots.get(&suspect.member)?;
+    // The suspect may have restarted since its report.
+    if known.run == boot.run || known.has_ancestor(boot.run) {
+        return None;
+    }
+
+    let (name, starts) = (&witness.name, known.run.starts);
+    if !boot.descends_from(known.run) {
+        return Some(format!(
+            "{name} knows of a start of {} that its data directory lacks (number {starts}): this directory is a copy, or was put back to an older one",
+            suspect.name
+        ));
+    }
+    (boot.has_lost_entries_of(known) && !is_made(Mistake::AppliedIgnored)).then(|| {
+        format!(
+            "the log of {} ends at entry {}, but it acknowledged entry {} to {name}: this directory is a copy that was made while the node ran, or its disk lost synced data",
+            suspect.name, boot.log_end.unwrap_or_default(), known.applied
+        )
+    })
+}
+
+/// Whether a member that this node takes for a copy has not decided yet, and may be serving.
+pub fn has_unfenced_copy(me: &Report, members: &[&Report]) -> bool {
+    members.iter().any(|it| !it.is_fenced() && objection(me, it).is_some())
+}
+
+/// The members that take this node for a copy. A witness stays one when it is down, or has forgotten its proof.
+fn witnesses(
+    me: &Report,
+    members: &[&Report],
+    fence: Option<&Fence>,
+    refusals: &BTreeMap<MemberId, String>,
+) -> Vec<Witness> {
+    let mut all: BTreeMap<u64, Witness> = BTreeMap::new();
+    for (id, why) in refusals {
+        let name = me.members.get(id).map_or_else(|| id.to_string(), ToString::to_string);
+        all.insert(id.0, Witness { member: id.0, name, is_voter: me.voters.contains(id), why: why.clone() });
+    }
+    all.extend(fence.iter().flat_map(|fence| &fence.witnesses).map(|it| (it.member, it.clone())));
+
+    for member in members {
+        let known = all.get(&member.member.0).map(|it| it.why.clone());
+        if let Some(why) = known.or_else(|| objection(member, me)).or_else(|| has_outgrown(member, me)) {
+            all.insert(member.member.0, witness(member, why));
+        }
+    }
+    all.into_values().collect()
+}
+
+/// Nothing is committed without a sole voter. So if it lacks a committed entry, it is a copy from before its
+/// cluster grew.
+fn has_outgrown(member: &Report, me: &Report) -> Option<String> {
+    let last = me.contents.last.map_or(0, |last| last.index);
+    (me.is_voter() && me.voters.len() == 1 && member.contents.applied > last).then(|| {
+        format!(
+            "{} has log entries that {} lacks, although it was the only voter: this directory is a copy, or was put back to an older one",
+            member.name, me.name
+        )
+    })
+}
+
+fn witness(member: &Report, why: String) -> Witness {
+    Witness { member: member.member.0, name: member.name.to_string(), is_voter: member.is_voter(), why }
+}
+
+fn ids(witnesses: &[Witness]) -> BTreeSet<MemberId> {
+    witnesses.iter().map(|it| MemberId(it.member)).collect()
+}
+
+/// Whether a quorum has already continued against this witness.
+fn is_overruled(witness: &Witness, me: &Report, members: &[&Report]) -> bool {
+    let id = MemberId(witness.member);
+    let is_left_behind = members.iter().any(|it| it.member == id && it.stance.state == State::LeftBehind);
+    is_left_behind || members.iter().chain([&me]).any(|it| it.stance.overrules.contains(&id))
+}
+
+/// The voters among `members` that name this leader.
+fn followers(leader: MemberId, members: &[&Report]) -> usize {
+    members.iter().filter(|it| it.is_voter() && it.leader == Some(leader)).count()
+}
+
+/// Whether `leader` has a quorum without this node, in the history of its witnesses.
+fn works_without(me: &Report, leader: &Report, members: &[&Report], witnesses: &[Witness]) -> bool {
+    if !leader.leads() || followers(leader.member, members) < leader.majority() {
+        return false;
+    }
+    // A witness from another branch may hear a leader, but does not take its entries.
+    let term = |node: &Report| node.contents.last.map(|last| last.term);
+    let replicates = |it: &&&Report| it.is_voter() && it.leader == leader.leader && term(it) == term(leader);
+    let has_witness = members.iter().filter(replicates).any(|it| ids(witnesses).contains(&it.member));
+
+    // A node that is fenced has no part in that quorum, whoever has fenced it.
+    has_witness || me.is_fenced()
+}
+
+/// Whether this node and other voters that are known to be rolled back are a quorum.
+fn is_quorum_rolled_back(me: &Report, members: &[&Report]) -> bool {
+    let rolled_back = members.iter().filter(|it| it.stance.state == State::RolledBack).chain([&me]);
+    rolled_back.filter(|it| me.voters.contains(&it.member)).count() >= me.majority()
+}
+
+fn has_removed(leader: &Report, me: &Report) -> bool {
+    // A leader on a copy from before this node joined does not list it either.
+    let is_newer = leader.is_older_version() || leader.membership_index >= me.membership_index;
+    leader.leads()
+        && leader.is_membership_committed
+        && !leader.members.contains_key(&me.member)
+        && is_newer
+        && objection(me, leader).is_none()
+}

@@ -1,0 +1,244 @@
+//! Decides whether this node bootstraps, joins, serves, waits or stops.
+//!
+//! Raft gives each cluster one leader, but it cannot know that an operator has made two clusters, or has put a
+//! directory back to an earlier state. The [`Arbiter`] finds that out from this node's directory, its settings and
+//! what its peers say. It does no I/O: `bootstrap` and `guard` collect the evidence and carry out the result. It asks
+//! three questions, in this order:
+//!
+//! 1. `empty`: does a node without a cluster bootstrap one, or does one exist already?
+//! 2. `forks`: do all members of this node's cluster continue the same history?
+//! 3. `rivals`: does a node of another cluster share this node's configuration, and which of the two may serve?
+//!
+//! For example, node-1 is emptied, and bootstraps a cluster of its own because it has no `PEERS`. When node-2 calls
+//! it, both find a rival. Node-2 has data and a quorum, so it continues. Node-1 has nothing to lose, so it departs
+//! and joins node-2. Had it acknowledged a write meanwhile, it would keep its data, refuse clients, and report the
+//! [`Conflict`] until an operator chooses.
+//!
+//! `explore` takes four nodes through every short sequence of an operator's actions.
+
+mod conflict;
+mod empty;
+#[cfg(test)]
+mod explore;
+mod forks;
+mod planted;
+mod report;
+mod rivals;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use bellwether_base::proto::data::{Departure, Fence, Yield};
+use bellwether_base::types::{ClusterId, MemberId};
+use bellwether_doctor::Conflict;
+
+pub use self::empty::{Found, Newcomer};
+use self::forks::History;
+use self::planted::{Mistake, is_made};
+pub use self::report::{Contents, Link, Report, Round, Stance, State};
+use self::rivals::{Contest, Rivals};
+
+/// The time for which a node that is about to serve waits for another one to notice it and give way. That is longer
+/// than a round of questions in which some peer is silent.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for which an undecided conflict outlasts the silence of the other side, so that a restart decides nothing.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The decisions that a restart must not undo, because the other side may be down then.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Record {
+    pub yields: Option<Yield>,
+    pub fence: Option<Fence>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    Serve,
+    /// Serve as soon as another node has given way.
+    Wait,
+    /// Refuse clients, but take part in consensus.
+    Hold,
+    /// Refuse clients and members.
+    Fence,
+    /// Leave this cluster, and start again without its data.
+    Depart(Departure),
+    /// Stop for good, for this reason. The cluster works without this copy of a member's directory.
+    Refuse(String),
+    /// Stop for good, because an operator has removed this member.
+    Remove,
+}
+
+#[derive(Clone, Debug)]
+pub struct Decision {
+    pub action: Action,
+    pub conflict: Option<Conflict>,
+}
+
+/// The state of one boot of one node.
+#[derive(Clone, Debug)]
+pub struct Arbiter {
+    stance: Stance,
+    record: Record,
+    /// The rival for which this node is held without having yielded, and the time at which it last answered.
+    undecided: Option<(Yield, Instant)>,
+    waiting_since: Option<Instant>,
+}
+
+impl Arbiter {
+    pub fn new(record: Record) -> Self {
+        let mut arbiter = Self { stance: Stance::default(), record, undecided: None, waiting_since: None };
+        arbiter.publish(State::Checking);
+        arbiter
+    }
+
+    pub fn stance(&self) -> &Stance {
+        &self.stance
+    }
+
+    /// This must be on disk before the node acts on the last decision.
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// The addresses of the rivals for which this node is held. They count even when they have stopped calling.
+    pub fn remembered_rivals(&self) -> Vec<(String, Link)> {
+        let rivals = self.record.yields.iter().chain(self.undecided.as_ref().map(|(rival, _)| rival));
+        let link = |called_as: u64| Link {
+            called_as: (called_as != 0).then_some(MemberId(called_as)),
+            ..Link::default()
+        };
+        rivals.flat_map(|rival| &rival.nodes).map(|node| (node.url.clone(), link(node.called_as))).collect()
+    }
+
+    /// A node that has just bootstrapped or joined has compared itself with its peers on the way.
+    pub fn on_new_cluster(&mut self) {
+        assert_eq!(self.record, Record::default(), "a new member has no past");
+        self.publish(State::Serving);
+    }
+
+    /// Decides for a member.
+    pub fn on_round(&mut self, now: Instant, me: &Report, round: &Round) -> Decision {
+        let me = &Report { stance: self.stance.clone(), ..me.clone() };
+        let peers = round.peers.iter().map(|(peer, _)| peer);
+        let members: Vec<&Report> =
+            peers.filter(|it| it.cluster == me.cluster && it.member != me.member).collect();
+        let rivals = Rivals::find(me, &members, round);
+        self.stance.rivals = rivals.members();
+        (self.stance.side_size, self.stance.side_has_quorum) = rivals.own_count();
+
+        let action = match forks::evaluate(me, &members, self.record.fence.as_ref(), &round.refusals) {
+            History::Removed => Action::Remove,
+            History::Superseded(why) => Action::Refuse(why),
+            History::Forked(fence) => {
+                self.record.fence = Some(fence);
+                Action::Fence
+            }
+            History::Current { overrules } => {
+                self.record.fence = None;
+                self.stance.overrules.extend(overrules);
+                self.against_rivals(now, me, &members, &rivals, round)
+            }
+        };
+        if action != Action::Wait {
+            self.waiting_since = None;
+        }
+        self.publish(if action == Action::Serve { State::Serving } else { State::Held });
+
+        let me = &Report { stance: self.stance.clone(), ..me.clone() };
+        let absent = self.record.yields.as_ref().or(self.undecided.as_ref().map(|(rival, _)| rival));
+        let conflict = conflict::describe(me, &members, &rivals, self.record.fence.as_ref(), absent);
+        let is_explained = conflict.is_some() || !matches!(action, Action::Hold | Action::Fence);
+        assert!(is_explained, "a node that refuses clients names the other side");
+        Decision { action, conflict }
+    }
+
+    fn against_rivals(
+        &mut self,
+        now: Instant,
+        me: &Report,
+        members: &[&Report],
+        rivals: &Rivals<'_>,
+        round: &Round,
+    ) -> Action {
+        // A member that returns with an old record must not stop those that have been serving without it.
+        let others_serve = members.iter().any(|it| it.stance.state == State::Serving && it.leader.is_some());
+        let is_serving = me.stance.state == State::Serving;
+
+        match rivals.contest(round.may_be_new) {
+            Contest::Depart(departure) => return Action::Depart(departure),
+            Contest::Yield(rival) if !is_made(Mistake::YieldForgotten) => {
+                self.record.yields = Some(rival);
+                return Action::Hold;
+            }
+            Contest::Yield(rival) | Contest::Hold(rival) => {
+                self.undecided = Some((rival, now));
+                return Action::Hold;
+            }
+            Contest::Win => {}
+        }
+
+        // This node beats all rivals that answer, but one that it has met before may only be restarting.
+        self.record.yields.take_if(|rival| others_serve || !rivals.is_silent(rival, round));
+        self.undecided
+            .take_if(|(rival, seen)| now >= *seen + SILENCE_TIMEOUT || !rivals.is_silent(rival, round));
+        let member_yields = !is_serving && !others_serve && rivals.absent_winner().is_some();
+        if self.record.yields.is_some() || self.undecided.is_some() || member_yields {
+            return Action::Hold;
+        }
+        if is_serving || is_made(Mistake::WinnerDoesNotWait) {
+            return Action::Serve;
+        }
+
+        let is_patient = now < *self.waiting_since.get_or_insert(now) + NOTICE_TIMEOUT;
+        let awaits_rival = !others_serve && rivals.may_acknowledge(is_patient);
+        let awaits_copy = is_patient && forks::has_unfenced_copy(me, members);
+        if awaits_rival || awaits_copy { Action::Wait } else { Action::Serve }
+    }
+
+    /// Carries out an operator's choice to keep the data of the node `keep`. Returns how this node departs, unless it
+    /// continues as it is. With `recovers`, that node bootstraps a new cluster, which all others join.
+    pub fn on_choice(
+        &mut self,
+        me: &Report,
+        conflict: &Conflict,
+        keep: &str,
+        recovers: bool,
+    ) -> Result<Option<Departure>, String> {
+        let kept = conflict.side_of(keep)?;
+        if kept.is_silent {
+            return Err(format!("{keep} does not answer this node: start it first"));
+        }
+        let is_own_cluster = kept.cluster_id == me.cluster.to_string();
+        if is_own_cluster && kept.has(me.name.as_str()) && !recovers {
+            if self.record.fence.is_some() {
+                return Err("this node cannot continue in its cluster, because that has forked".to_owned());
+            }
+            self.record.yields = None;
+            self.undecided = None;
+            self.publish(self.stance.state);
+            return Ok(None);
+        }
+
+        let is_source = is_own_cluster && me.name.as_str() == keep;
+        let targets = kept.nodes.iter().filter(|node| !is_source && (!recovers || node.node_id == keep));
+        Ok(Some(Departure {
+            urls: targets.map(|node| node.peer_url.clone()).collect(),
+            // The rest of this node's cluster may still have a leader, because its nodes depart one by one.
+            avoids: if is_own_cluster && !recovers { 0 } else { me.cluster.0 },
+            keeps_data: true,
+            recovers: is_source,
+            stays_learner: !is_source && me.is_replica,
+        }))
+    }
+
+    /// `state` counts unless the node is fenced.
+    fn publish(&mut self, state: State) {
+        self.stance.yields_to = self.record.yields.as_ref().map(|rival| ClusterId(rival.cluster));
+        self.stance.state = match &self.record.fence {
+            Some(fence) if fence.is_left_behind => State::LeftBehind,
+            Some(_) => State::RolledBack,
+            None => state,
+        };
+    }
+}

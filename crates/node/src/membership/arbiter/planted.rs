@@ -1,0 +1,34 @@
+//! Mistakes that `explore` plants, one at a time, to prove that it notices the violation of each rule.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// Two clusters serve if nothing decides between them.
+    TieIgnored,
+    /// The winner serves before the loser has stopped.
+    WinnerDoesNotWait,
+    /// A restart forgets that the node has given way.
+    YieldForgotten,
+    /// An emptied node bootstraps although its old cluster calls it.
+    CallersIgnored,
+    /// A cluster without data counts like any other.
+    EmptinessIgnored,
+    /// Any member that knows of a later boot stops a node.
+    AnyWitnessWins,
+    /// Only boots are compared, so a copy of a running node passes.
+    AppliedIgnored,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub static MADE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(test)]
+pub fn is_made(mistake: Mistake) -> bool {
+    MADE.get() == Some(mistake)
+}
+
+#[cfg(not(test))]
+pub const fn is_made(_: Mistake) -> bool {
+    false
+}

@@ -1,0 +1,147 @@
+//! The evidence for a decision: what this node and its peers say about themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
+
+use crate::membership::boots::BootRecord;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum State {
+    /// It has not compared its directory with its peers yet.
+    #[default]
+    Checking,
+    Serving,
+    /// It takes part in consensus, but serves no clients.
+    Held,
+    /// It is fenced off from consensus, because a member knows of a later state of its directory.
+    RolledBack,
+    /// It is fenced off from consensus, because a quorum has continued from an earlier state.
+    LeftBehind,
+}
+
+/// The result of a node's last decision, as far as the other nodes need it for theirs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stance {
+    pub state: State,
+    /// The cluster to which it has given way.
+    pub yields_to: Option<ClusterId>,
+    /// The members that take it for a copy, although it works in a quorum.
+    pub overrules: BTreeSet<MemberId>,
+    /// The members of other clusters with which it shares a configuration.
+    pub rivals: BTreeSet<MemberId>,
+    /// The voters that it has found in its own cluster, and whether they are a quorum. With these, two nodes rank
+    /// their clusters alike even if they do not reach the same nodes.
+    pub side_size: usize,
+    pub side_has_quorum: bool,
+}
+
+/// The contents of a node's store.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    pub keys: u64,
+    pub revision: Revision,
+    pub newest_write_ms: Option<u64>,
+    pub last: Option<LogId>,
+    pub applied: LogIndex,
+    /// False as long as no client has created a key, a lease or a user.
+    pub has_data: bool,
+    /// Whether the data has changed since the cluster was bootstrapped or restored.
+    pub has_writes: bool,
+    /// The digest of the backup from which the cluster was restored.
+    pub backup: Option<u64>,
+}
+
+/// A node that belongs to a cluster.
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub name: MemberName,
+    pub url: String,
+    pub client_url: String,
+    pub cluster: ClusterId,
+    pub member: MemberId,
+    /// Empty until a new member has received its first data.
+    pub members: BTreeMap<MemberId, MemberName>,
+    pub voters: BTreeSet<MemberId>,
+    /// Whether it is a learner until an operator promotes it.
+    pub is_replica: bool,
+    pub membership_index: LogIndex,
+    pub is_membership_committed: bool,
+    pub leader: Option<MemberId>,
+    pub contents: Contents,
+    /// The last boot of each member that it knows, and its own.
+    /// Empty for an older version, which cannot take part in a decision.
+    pub boots: BTreeMap<MemberId, BootRecord>,
+    pub stance: Stance,
+}
+
+impl Report {
+    pub fn is_voter(&self) -> bool {
+        self.voters.contains(&self.member)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.leader == Some(self.member)
+    }
+
+    pub fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        matches!(self.stance.state, State::RolledBack | State::LeftBehind)
+    }
+
+    pub fn is_older_version(&self) -> bool {
+        self.boots.is_empty()
+    }
+}
+
+/// The reasons for which this node has asked an address.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Link {
+    /// It is in `PEERS` or `JOIN`.
+    pub is_in_settings: bool,
+    /// This member should be there.
+    pub member: Option<MemberId>,
+    /// A node from there has called this node, and took it for this member of its own cluster.
+    pub called_as: Option<MemberId>,
+}
+
+impl Link {
+    pub fn is_configured(&self) -> bool {
+        self.is_in_settings || self.member.is_some()
+    }
+
+    pub fn merge(&mut self, other: Link) {
+        self.is_in_settings |= other.is_in_settings;
+        self.member = self.member.or(other.member);
+        self.called_as = self.called_as.or(other.called_as);
+    }
+}
+
+/// The result of asking all addresses once.
+#[derive(Clone, Debug, Default)]
+pub struct Round {
+    /// Each node once, without this one.
+    pub peers: Vec<(Report, Link)>,
+    /// The addresses at which nothing has answered.
+    pub silent: BTreeMap<String, Link>,
+    /// The members that have refused this boot as a copy, with their reasons.
+    pub refusals: BTreeMap<MemberId, String>,
+    /// Whether the settings let this node join a cluster that does not know its name.
+    pub may_be_new: bool,
+}
+
+/// The voters among these nodes of one cluster that could take part in consensus, and whether they are a quorum.
+pub fn count_voters(nodes: &[&Report]) -> (usize, bool) {
+    let Some(newest) = nodes.iter().max_by_key(|node| node.membership_index) else { return (0, false) };
+    let voters =
+        nodes.iter().filter(|node| newest.voters.contains(&node.member) && !node.is_fenced()).count();
+
+    // A leader has a majority, even if this node does not reach it.
+    match nodes.iter().any(|node| node.leader.is_some()) {
+        true => (voters.max(newest.majority()), true),
+        false => (voters, voters >= newest.majority()),
+    }
+}

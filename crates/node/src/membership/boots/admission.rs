@@ -1,0 +1,163 @@
+//! Decides whether another member's boot is let in. `register` is the side that asks.
+//!
+//! A boot is refused as a copy on any of three proofs:
+//!
+//! - it does not descend from the boot that this node knows;
+//! - another boot of the same directory is alive at the member's address;
+//! - its log ends before an entry that the member has applied, or has acknowledged to this node as its leader.
+//!
+//! All checks come before the boot is written down, so a refusal changes nothing here. It only keeps the copy away
+//! from this node: the copy's arbiter decides what follows from it.
+
+use std::time::Duration;
+
+use tonic::Status;
+
+use crate::writes::formats::Version;
+use bellwether_base::advice::MOVE_ASIDE;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::types::{LogIndex, MemberId};
+use bellwether_raft::network::{RefusalKind, refusal};
+
+use super::register::Registration;
+use super::{BootRecord, Verdict};
+use crate::membership::discovery::hello::log_id;
+
+/// An older version does not ask before it registers. If another member refuses it, it ends within this time, and
+/// that cancels its call to this node before the run is written down.
+const OLDER_VERSION_ENDS: Duration = Duration::from_millis(700);
+
+impl Registration {
+    /// Refuses a message of a boot that is a copy, and writes any other boot down.
+    pub async fn admit_boot(&self, from: MemberId, boot: BootRecord) -> Result<(), Status> {
+        if !self.check_boot(from, &boot).await? {
+            return Ok(());
+        }
+        if boot.run.starts > 1 && boot.ancestors.is_empty() && boot.first_term == 0 {
+            tokio::time::sleep(OLDER_VERSION_ENDS).await;
+        }
+        let written = self.learn([(from, boot.clone())]).await;
+        written.map_err(|error| Status::internal(error.to_string()))?;
+
+        // Another boot may have been written down while this one was checked.
+        self.classify(from, &boot).map(drop)
+    }
+
+    /// Returns whether a boot that may be let in is new to this node.
+    async fn check_boot(&self, from: MemberId, boot: &BootRecord) -> Result<bool, Status> {
+        match self.classify(from, boot) {
+            Ok(false) => Ok(false),
+            Ok(true) => match self.other_run(from, boot.run).await {
+                Some(other) => Err(self.copied(from, boot.run, other)),
+                None => Ok(true),
+            },
+            // An older version ends at any refusal, so a single witness would stop a quorum.
+            Err(refused) if boot.log_end.is_none() && self.is_in_another_quorum(from).await => {
+                Err(refusal(RefusalKind::NotReady, refused.message().to_owned()))
+            }
+            Err(refused) => Err(refused),
+        }
+    }
+
+    /// Like [`Registration::check_boot`], from this node's records alone.
+    fn classify(&self, from: MemberId, boot: &BootRecord) -> Result<bool, Status> {
+        match self.boots.classify(from, boot) {
+            Verdict::Known => Ok(false),
+            Verdict::Newer => Ok(true),
+            Verdict::Copy { known } => Err(self.copied(from, boot.run, known)),
+            Verdict::LostEntries { applied } => Err(self.lost_entries(from, boot.log_end, applied)),
+        }
+    }
+
+    /// Whether the member has a leader, while this node has none.
+    async fn is_in_another_quorum(&self, member: MemberId) -> bool {
+        let url = self.locator.url_of(member).filter(|_| self.consensus.leader().is_none());
+        let Some(url) = url else { return false };
+        self.local.ask(&url).await.is_some_and(|hello| hello.member == Some(member) && hello.leader.is_some())
+    }
+
+    /// Another run of the member's directory that is alive at the address where the
+    /// member belongs.
+    async fn other_run(&self, member: MemberId, run: pb::Run) -> Option<pb::Run> {
+        let hello = self.local.ask(&self.consensus.peer(member)?.url()).await?;
+        (hello.member == Some(member) && hello.run != run).then_some(hello.run)
+    }
+
+    /// Refuses a run; a copy that asks again and again is told each time, the log is not.
+    fn copied(&self, member: MemberId, run: pb::Run, known: pb::Run) -> Status {
+        if self.boots.may_raise_alarm() {
+            tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
+        }
+        let why = format!(
+            "another process runs, or ran later, with this data directory (member {member}, start {}; known start {}): this directory is a copy, or was put back to an older one. If the other process is still running, stop this one. {MOVE_ASIDE}",
+            run.starts, known.starts
+        );
+        refusal(RefusalKind::CopiedDirectory, why)
+    }
+
+    fn lost_entries(&self, member: MemberId, log_end: Option<LogIndex>, acknowledged: LogIndex) -> Status {
+        let end = log_end.map_or("is empty".to_owned(), |index| format!("ends at entry {index}"));
+        let why = format!(
+            "the log of member {member} {end}, but it acknowledged entry {acknowledged} to {}: its DATA_DIR was replaced by an older copy, or its disk lost synced data. {MOVE_ASIDE}",
+            self.local.config.name
+        );
+        if self.boots.may_raise_alarm() {
+            tracing::error!("refused a member: {why}");
+        }
+        refusal(RefusalKind::CopiedDirectory, why)
+    }
+
+    /// Answers a member that asks whether it could register, or that takes its registration back.
+    pub async fn check_peer_start(
+        &self,
+        from: MemberId,
+        last: &BootRecord,
+        request: &pb::RegisterRequest,
+    ) -> Result<(), Status> {
+        if request.withdraws {
+            let run = last.run;
+            let withdrawn = self.change_boots(move |boots| boots.withdraw(from, run)).await;
+            return withdrawn.map_err(|error| Status::internal(error.to_string()));
+        }
+        self.check_boot(from, last).await?;
+        self.check_log(from, request)
+    }
+
+    /// Refuses a member whose log has lost entries, or that cannot read the entries to come.
+    fn check_log(&self, from: MemberId, request: &pb::RegisterRequest) -> Result<(), Status> {
+        let (name, last) = (&self.local.config.name, request.last.map(log_id));
+        let peer = self.consensus.peer(from).filter(|_| !request.has_answered);
+        if let Some(acknowledged) = peer.and_then(|peer| peer.acknowledged_beyond(request.term, last)) {
+            return Err(self.lost_entries(from, last.map(|last| last.index), acknowledged.index));
+        }
+
+        let (version, needed) = (Version::from_message(request.version.clone()), self.store.newest_format());
+        if version.format < needed {
+            let why = format!(
+                "version {} reads log entries up to format {}, and the cluster uses format {needed}: start this node with a newer version, {name} runs {}",
+                version.name,
+                version.format,
+                env!("CARGO_PKG_VERSION")
+            );
+            return Err(refusal(RefusalKind::TooOld, why));
+        }
+        Ok(())
+    }
+
+    /// Answers a member that has started.
+    pub async fn register(
+        &self,
+        from: MemberId,
+        last: BootRecord,
+        request: &pb::RegisterRequest,
+    ) -> Result<pb::RegisterReply, Status> {
+        // An older version does not ask first, so its log is checked before its run is written down.
+        self.check_log(from, request)?;
+        self.admit_boot(from, last).await?;
+        self.versions.note(from, Version::from_message(request.version.clone()));
+
+        let runs = self.boots.all().into_iter().map(|(member, last)| last.into_message(member)).collect();
+        let reached_at = self.locator.locate(from, request).await.unwrap_or_default();
+        Ok(pb::RegisterReply { runs, reached_at, version: Some(self.versions.own.to_message()) })
+    }
+}

@@ -1,0 +1,400 @@
+//! Connects the [`Arbiter`] to the network, the directory and the clients. It collects the evidence for each round
+//! and carries out the decision, but decides nothing.
+//!
+//! A member starts with two gates closed. The one for clients is in [`Health`], and the one for members is
+//! [`Guard::cleared`]. A decision closes a gate before it is published, and opens one only after it is on disk.
+
+pub mod evidence;
+mod inbox;
+mod rounds;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use bellwether_base::advice::{CHOOSE_A_HISTORY, MOVE_ASIDE};
+use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::data::Departure;
+use bellwether_base::proto::log::Membership as MembershipMessage;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::types::{ClusterId, LogIndex, MemberId};
+use bellwether_doctor::{Conflict, Side};
+use bellwether_raft::Consensus;
+use bellwether_raft::view::first_http;
+use bellwether_store::Store;
+use bellwether_wal::Log;
+
+use self::inbox::Inbox;
+use super::arbiter::{Action, Arbiter, Decision, Link, Report, State};
+use super::boots::{BootRecord, PeerBoots};
+use super::directory::identity::{Identity, Membership};
+use super::directory::removed;
+use super::discovery::addresses::SenderPlace;
+use super::discovery::hello::LocalNode;
+use crate::health::{Exit, Gate, Health};
+
+/// The pause between two rounds, and after a round that has changed something, to which other nodes now react.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+/// An operator's choice reaches the nodes one by one. It stays valid for this long after the first ones have changed
+/// the conflict.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time in which the reply to that choice leaves this node, before it closes its ports.
+const LAST_REPLY: Duration = Duration::from_millis(200);
+
+pub struct Guard {
+    local: Arc<LocalNode>,
+    log: Log,
+    store: Store,
+    health: Arc<Health>,
+    pub boots: Arc<PeerBoots>,
+    /// The index of the last log entry at the start.
+    pub log_end: LogIndex,
+    arbiter: Mutex<Arbiter>,
+    /// Held from a decision until it is carried out.
+    deciding: tokio::sync::Mutex<()>,
+    /// The present conflict, and those of the last minute that had other nodes.
+    conflicts: Mutex<Conflicts>,
+    inbox: Mutex<Inbox>,
+    news: Notify,
+    is_cleared: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct Conflicts {
+    present: Option<Conflict>,
+    ended: Vec<(Instant, Conflict)>,
+}
+
+impl Guard {
+    pub fn new(local: Arc<LocalNode>, log: Log, store: Store, health: Arc<Health>) -> io::Result<Self> {
+        let record = local.identity.lock().record.clone();
+        let last = log.last_id().max(store.applied().last);
+        Ok(Self {
+            boots: Arc::new(PeerBoots::load(local.disk.clone())?),
+            log_end: last.map_or(0, |last| last.index),
+            arbiter: Mutex::new(Arbiter::new(record)),
+            deciding: tokio::sync::Mutex::default(),
+            conflicts: Mutex::default(),
+            inbox: Mutex::default(),
+            news: Notify::new(),
+            is_cleared: watch::Sender::new(false),
+            local,
+            log,
+            store,
+            health,
+        })
+    }
+
+    fn ids(&self) -> (ClusterId, MemberId) {
+        self.local.identity.lock().begun().expect("only a member compares itself with its peers")
+    }
+
+    // ---- evidence
+
+    /// The reply to another node's hello. `consensus` is `None` while this node takes no part in it.
+    pub fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
+        let reply = self.local.hello_reply(consensus);
+        if !reply.begun {
+            return reply;
+        }
+
+        let (own, restore) = {
+            let identity = self.local.identity.lock();
+            let ancestors = identity.ancestors().to_vec();
+            (
+                BootRecord {
+                    run: identity.run,
+                    ancestors,
+                    log_end: Some(self.log_end),
+                    ..Default::default()
+                },
+                identity.restore,
+            )
+        };
+        let mut boots = self.boots.all();
+        boots.insert(MemberId(reply.member), own);
+
+        // The state comes first: if it says that this node is held, the contents are final.
+        let stance = self.arbiter.lock().stance().clone();
+        let applied = self.store.applied().membership;
+        let report = pb::Report {
+            client_url: first_http(&self.local.config.listeners.client_urls).cloned().unwrap_or_default(),
+            membership_index: applied.at.map_or(0, |at| at.index),
+            boots: boots.into_iter().map(|(member, boot)| boot.into_message(member)).collect(),
+            ..evidence::encode(&evidence::contents(&self.store, &self.log, restore), &stance)
+        };
+        let stored = applied
+            .at
+            .filter(|_| consensus.is_none())
+            .and_then(|_| MembershipMessage::decode(applied.bytes).ok());
+        pb::HelloReply { report: Some(report), membership: stored.or(reply.membership.clone()), ..reply }
+    }
+
+    fn own_report(&self, consensus: Option<&Consensus>) -> Report {
+        let report = evidence::decode(&self.local.config.own_url(), &self.hello_reply(consensus));
+        report.expect("a node can read its own report")
+    }
+
+    /// Notes a message from a node that is not a member, as far as this node knows.
+    pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>) {
+        for url in (SenderPlace { url: header.url.clone(), ip }).urls() {
+            if self.inbox.lock().note_call(url, MemberId(header.to)) {
+                self.news.notify_one();
+            }
+        }
+    }
+
+    pub fn callers(&self) -> Vec<(String, Link)> {
+        self.inbox.lock().callers()
+    }
+
+    /// Notes that a member takes this node for a copy. This node answers no new call until the arbiter has decided.
+    pub fn note_refusal(&self, member: MemberId, why: &str) {
+        // The advice depends on that decision.
+        let why = why.strip_suffix(MOVE_ASIDE).map_or(why, |why| why.trim_end_matches(['.', ' ']));
+        let mut inbox = self.inbox.lock();
+        if inbox.refusals.insert(member, why.to_owned()).is_none() {
+            self.is_cleared.send_replace(false);
+            self.news.notify_one();
+        }
+    }
+
+    // ---- results
+
+    /// Returns when this node may talk to the other members.
+    pub async fn cleared(&self) {
+        let cleared = self.is_cleared.subscribe().wait_for(|is_cleared| *is_cleared).await.map(drop);
+        cleared.expect("the guard has the sender");
+    }
+
+    pub fn conflict(&self) -> Option<Conflict> {
+        self.conflicts.lock().present.clone()
+    }
+
+    /// Opens both gates for a node that has just bootstrapped or joined its cluster.
+    pub fn note_new_cluster(&self) {
+        self.arbiter.lock().on_new_cluster();
+        self.health.set_gate(Gate::Open);
+        self.is_cleared.send_replace(true);
+    }
+
+    /// Returns when this node may start consensus, which is at once unless it is fenced.
+    pub async fn until_unfenced(&self) -> Result<(), Exit> {
+        while self.arbiter.lock().record().fence.is_some() {
+            let (is_unsettled, _) = self.decide(None).await?;
+            if self.arbiter.lock().record().fence.is_some() {
+                self.pause(is_unsettled).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs until this node must stop or start again.
+    pub async fn watch(&self, consensus: &Consensus) -> Exit {
+        let mut confirmed = BTreeSet::new();
+        loop {
+            let is_quiet = *self.is_cleared.borrow()
+                && self.health.is_open()
+                && self.conflict().is_none()
+                && consensus.leader().is_some();
+            let mut is_unsettled = false;
+            if !is_quiet || self.has_news(consensus, &self.targets(Some(consensus)), &confirmed).await {
+                match self.decide(Some(consensus)).await {
+                    Ok(result) => (is_unsettled, confirmed) = result,
+                    Err(exit) => return exit,
+                }
+            }
+            self.save_evidence(consensus);
+            self.pause(is_unsettled).await;
+        }
+    }
+
+    async fn pause(&self, is_unsettled: bool) {
+        tokio::time::sleep(SHORT_INTERVAL).await;
+        if !is_unsettled {
+            let _ = tokio::time::timeout(POLL_INTERVAL - SHORT_INTERVAL, self.news.notified()).await;
+        }
+    }
+
+    /// Writes down what a member that has gone had applied, because it may return with an older copy after this node
+    /// has restarted.
+    fn save_evidence(&self, consensus: &Consensus) {
+        let mut members = consensus.view().members.into_iter();
+        let is_due = members.any(|it| rounds::is_failing(consensus, it.id) && self.boots.has_unsaved(it.id));
+        // A disk that hangs must neither stop this loop nor pile up jobs.
+        if is_due && self.local.small_files.stalled_for().is_zero() {
+            let local = self.local.clone();
+            let boots = self.boots.clone();
+            tokio::spawn(async move {
+                if let Err(error) = local.small_files.write(move || boots.save()).await {
+                    tracing::warn!(%error, "cannot record how far the other members have come");
+                }
+            });
+        }
+    }
+
+    /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that answered.
+    async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, BTreeSet<String>), Exit> {
+        let (mut round, confirmed) = self.round(&self.targets(consensus)).await;
+        let _deciding = self.deciding.lock().await;
+        if self.local.identity.lock().is_departing() {
+            tokio::time::sleep(LAST_REPLY).await;
+            return Err(Exit::StartAfresh);
+        }
+
+        // The arbiter works on a copy, so that peers see the decision only when it holds.
+        round.refusals = self.inbox.lock().refusals.clone();
+        let before = self.arbiter.lock().clone();
+        let mut arbiter = before.clone();
+        let Decision { action, conflict } =
+            arbiter.on_round(Instant::now(), &self.own_report(consensus), &round);
+        if action != Action::Serve {
+            self.health.set_gate(gate_for(&action, conflict.as_ref(), arbiter.stance().state));
+        }
+        if arbiter.record() != before.record() && !is_planted(Bug::RefusalForgotten) {
+            for witness in arbiter.record().fence.iter().flat_map(|fence| &fence.witnesses) {
+                tracing::error!("This node takes no part in consensus, because {}", witness.why);
+            }
+            let record = arbiter.record().clone();
+            self.save(move |identity| identity.record = record).await.map_err(Exit::failed)?;
+        }
+        let is_unsettled = action == Action::Wait || arbiter.stance() != before.stance();
+        *self.arbiter.lock() = arbiter;
+        self.publish(conflict, action != Action::Wait);
+
+        match action {
+            Action::Serve | Action::Hold => {
+                if action == Action::Serve {
+                    self.health.set_gate(Gate::Open);
+                }
+                let inbox = self.inbox.lock();
+                self.is_cleared.send_replace(inbox.refusals.len() == round.refusals.len());
+            }
+            Action::Wait => {}
+            // Its engine has open streams, which only a new start ends for certain.
+            Action::Fence if consensus.is_some() => return Err(Exit::StartAfresh),
+            Action::Fence => {}
+            Action::Depart(departure) => return Err(self.depart(departure).await),
+            Action::Refuse(why) => return Err(self.refuse(format!("{why}. {MOVE_ASIDE}")).await),
+            Action::Remove => return Err(self.remove().await),
+        }
+        Ok((is_unsettled, confirmed))
+    }
+
+    async fn save(&self, change: impl FnOnce(&mut Identity) + Send + 'static) -> io::Result<()> {
+        let local = self.local.clone();
+        self.local.small_files.write(move || local.change_identity(change)).await
+    }
+
+    /// Shows the conflict to operators. It is logged when its sides change, and not with each new revision.
+    fn publish(&self, conflict: Option<Conflict>, is_settled: bool) {
+        let outline = |conflict: &Conflict| -> Vec<(String, bool)> {
+            conflict.sides.iter().map(|side| (Side::names(side), side.is_serving)).collect()
+        };
+        let mut conflicts = self.conflicts.lock();
+        let before = std::mem::replace(&mut conflicts.present, conflict.clone());
+        if before.as_ref().map(outline) == conflict.as_ref().map(outline) {
+            return;
+        }
+
+        conflicts.ended.retain(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
+        conflicts.ended.extend(before.map(|before| (Instant::now(), before)));
+        match conflict {
+            Some(conflict) if is_settled => {
+                tracing::warn!("Conflict: {}: {conflict}. {CHOOSE_A_HISTORY}", conflict.cause())
+            }
+            Some(conflict) => tracing::info!("Waiting for the other side to give way: {conflict}"),
+            None => tracing::info!("The conflict is over"),
+        }
+    }
+
+    async fn depart(&self, departure: Departure) -> Exit {
+        tracing::warn!(
+            "The cluster at {} has all data that this node has. This node leaves its own cluster, and joins that one",
+            departure.urls.join(" and ")
+        );
+        let saved = self.save(|identity| identity.departure = Some(departure)).await;
+        saved.map_or_else(Exit::failed, |()| Exit::StartAfresh)
+    }
+
+    async fn refuse(&self, why: String) -> Exit {
+        let refusal = why.clone();
+        if !is_planted(Bug::RefusalForgotten)
+            && let Err(error) = self.save(|identity| identity.refusal = Some(refusal)).await
+        {
+            tracing::error!(%error, "cannot record that this directory was refused: do not start the node again");
+        }
+        Exit::Failed(why)
+    }
+
+    async fn remove(&self) -> Exit {
+        let (cluster, member) = self.ids();
+        let saved = self.save(move |identity| {
+            identity.membership = Membership::Removed { cluster, member };
+            identity.record = Default::default();
+        });
+        let why = removed(&self.local.config.name, cluster, member);
+        saved.await.map_or_else(Exit::failed, |()| Exit::Failed(why))
+    }
+
+    // ---- an operator's choice
+
+    /// Keeps the data of the node `keep`, as [`Arbiter::on_choice`] describes. Returns whether this node departs.
+    pub async fn resolve(&self, consensus: Option<&Consensus>, keep: &str, recovers: bool) -> Result<bool> {
+        let _deciding = self.deciding.lock().await;
+        let conflict = self.conflict_about(keep).filter(|_| self.local.identity.lock().begun().is_some());
+        let conflict = conflict.ok_or_else(|| Error::Invalid("this node knows of no conflict".to_owned()))?;
+
+        let mut arbiter = self.arbiter.lock().clone();
+        let departure = arbiter.on_choice(&self.own_report(consensus), &conflict, keep, recovers);
+        let departure = departure.map_err(Error::Invalid)?;
+        let departs = departure.is_some();
+        if departs {
+            self.health.set_gate(Gate::Held("this node sets its data aside, and starts again".to_owned()));
+        }
+
+        let record = arbiter.record().clone();
+        let saved = self.save(|identity| {
+            identity.record = record;
+            identity.departure = departure;
+        });
+        saved.await.map_err(|error| Error::Unknown { why: error.to_string() })?;
+        *self.arbiter.lock() = arbiter;
+        self.news.notify_one();
+        Ok(departs)
+    }
+
+    /// The newest recent conflict in which this node has heard from `node`, or else the present one.
+    fn conflict_about(&self, node: &str) -> Option<Conflict> {
+        let conflicts = self.conflicts.lock();
+        let ended = conflicts.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
+        let mut recent = conflicts.present.iter().chain(ended.map(|(_, conflict)| conflict));
+        let has_heard = |conflict: &&Conflict| conflict.side_of(node).is_ok_and(|side| !side.is_silent);
+        recent.find(has_heard).or(conflicts.present.as_ref()).cloned()
+    }
+}
+
+/// The gate for clients after any decision but [`Action::Serve`].
+fn gate_for(action: &Action, conflict: Option<&Conflict>, state: State) -> Gate {
+    match (action, conflict) {
+        (Action::Wait, _) | (_, None) => Gate::Checking,
+        (_, Some(conflict)) => {
+            let loss = match state {
+                State::LeftBehind => {
+                    " This node probably has acknowledged writes that are missing in the cluster."
+                }
+                _ => "",
+            };
+            Gate::Held(format!("{}: {conflict}.{loss} {CHOOSE_A_HISTORY}", conflict.cause()))
+        }
+    }
+}

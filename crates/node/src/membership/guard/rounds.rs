@@ -1,0 +1,134 @@
+//! Asks the nodes that may be in conflict with this one, as seldom as is safe.
+//!
+//! A healthy cluster asks nobody, because its pings prove that each address leads to the right member. So there is a
+//! round only at the start, without a leader, during a conflict, or when something answers at an address in doubt.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+
+use bellwether_base::proto::peer::Header;
+use bellwether_base::types::MemberId;
+use bellwether_raft::Consensus;
+
+use super::Guard;
+use crate::membership::arbiter::{Link, Round, State};
+use crate::membership::discovery::hello::Hello;
+
+pub type Targets = BTreeMap<String, Link>;
+
+impl Guard {
+    /// All addresses that a round asks.
+    pub(super) fn targets(&self, consensus: Option<&Consensus>) -> Targets {
+        let me = self.ids().1.0;
+        let members = self.hello_reply(consensus).membership.unwrap_or_default().members;
+        let members = members.into_iter().filter(|member| member.id != me);
+        let members = members.map(|it| (it.url, Link { member: Some(MemberId(it.id)), ..Link::default() }));
+
+        let peers = self.local.config.peers.iter();
+        let peers = peers.map(|url| (url.clone(), Link { is_in_settings: true, ..Link::default() }));
+
+        let rivals = self.arbiter.lock().remembered_rivals();
+        let mut targets = Targets::new();
+        for (url, link) in members.chain(peers).chain(self.callers()).chain(rivals) {
+            targets.entry(url).or_default().merge(link);
+        }
+        targets
+    }
+
+    /// Whether anything answers at an address that may not lead to a member. `confirmed` are those that did in the
+    /// last round.
+    pub(super) async fn has_news(
+        &self,
+        consensus: &Consensus,
+        targets: &Targets,
+        confirmed: &BTreeSet<String>,
+    ) -> bool {
+        let is_in_doubt = |(url, link): &(&String, &Link)| {
+            !confirmed.contains(*url) || link.member.is_some_and(|member| is_failing(consensus, member))
+        };
+        let asking = targets.iter().filter(is_in_doubt).map(|(url, link)| self.ask(url, *link));
+        join_all(asking).await.iter().any(Option::is_some)
+    }
+
+    /// Also returns the addresses at which members have answered.
+    pub(super) async fn round(&self, targets: &Targets) -> (Round, BTreeSet<String>) {
+        let mut answers = self.ask_all(targets).await;
+
+        // A node that was removed, or was down for long, may not know the leader.
+        let (cluster, me) = self.ids();
+        let hellos = answers.iter().filter_map(|(_, _, hello)| hello.as_ref());
+        let hellos = hellos.filter(|hello| hello.report.as_ref().is_some_and(|it| it.cluster == cluster));
+        let leaders = hellos.filter_map(|hello| hello.urls.iter().find(|(id, _)| Some(*id) == hello.leader));
+        let unknown = leaders.filter(|(id, url)| *id != me && !targets.contains_key(url));
+        let unknown: Targets = unknown.map(|(_, url)| (url.clone(), Link::default())).collect();
+        answers.extend(self.ask_all(&unknown).await);
+
+        let mut round = Round { may_be_new: self.local.config.may_be_new(), ..Round::default() };
+        let mut confirmed = BTreeSet::new();
+        // A node that answers at several addresses is known by one that this node's own cluster uses.
+        answers.sort_by_key(|(url, link, _)| (!link.is_configured(), url.clone()));
+        for (url, link, hello) in answers {
+            let Some(hello) = hello else {
+                round.silent.insert(url, link);
+                continue;
+            };
+            let Some(report) = hello.report else { continue };
+            if report.cluster == cluster {
+                confirmed.insert(url);
+            }
+            let ids = (report.cluster, report.member);
+            match round.peers.iter_mut().find(|(peer, _)| (peer.cluster, peer.member) == ids) {
+                Some((_, known)) => known.merge(link),
+                None if ids == (cluster, me) => {}
+                None => round.peers.push((report, link)),
+            }
+        }
+        (round, confirmed)
+    }
+
+    async fn ask_all(&self, targets: &Targets) -> Vec<(String, Link, Option<Hello>)> {
+        let ask = async |(url, link): (&String, &Link)| (url.clone(), *link, self.ask(url, *link).await);
+        let mut asking: FuturesUnordered<_> = targets.iter().map(ask).collect();
+        let mut answers = Vec::new();
+        while let Some(answer) = asking.next().await {
+            answers.push(answer);
+            if self.may_cut_short(targets, &answers) {
+                break;
+            }
+        }
+        answers
+    }
+
+    /// A start need not wait for outdated entries in `PEERS` if all members have answered, and outnumber them.
+    fn may_cut_short(&self, targets: &Targets, answers: &[(String, Link, Option<Hello>)]) -> bool {
+        let cluster = self.ids().0;
+        let is_member = |(_, link, hello): &&(String, Link, Option<Hello>)| {
+            let report = hello.as_ref().and_then(|hello| hello.report.as_ref());
+            link.member.is_some() && report.is_some_and(|report| report.cluster == cluster)
+        };
+        let members = targets.values().filter(|link| link.member.is_some()).count();
+        self.arbiter.lock().stance().state == State::Checking
+            && answers.iter().filter(is_member).count() == members
+            && members + 1 > targets.len() - members
+    }
+
+    async fn ask(&self, url: &str, link: Link) -> Option<Hello> {
+        let (cluster, me) = self.ids();
+        let header = Header {
+            cluster: cluster.0,
+            from: me.0,
+            to: link.member.map_or(0, |member| member.0),
+            url: self.local.config.own_url(),
+            ..Header::default()
+        };
+        self.local.attempt_as(url, Some(header)).await.ok()
+    }
+}
+
+/// Whether the last ping to this member has failed, or was refused.
+pub fn is_failing(consensus: &Consensus, member: MemberId) -> bool {
+    consensus.peer(member).is_some_and(|peer| peer.health().failure().is_some())
+}
