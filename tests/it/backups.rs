@@ -353,7 +353,7 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     // An old node that starts again finds a cluster that is not its own.
     let mut env = old.env_alone(1);
     env.push(("PEERS".to_owned(), new.url(0)));
-    old.spawn_with(1, &env);
+    old.start_with(1, &env).await;
     old.wait_text(1, "/readyz", "the nodes belong to different clusters").await;
     new.put(0, "/key/undisturbed", "1").await.expect(200);
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::support::advice::{paste, wait_choice, wait_one_cluster};
+use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, told};
 
 const WRITES: usize = 50;
@@ -75,13 +75,13 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     cluster.kill9(leader);
     cluster.start(witness).await;
     cluster.spawn(restored);
-    cluster.wait_text(restored, "/readyz", FENCED).await;
+    wait_unready(&cluster, restored, FENCED).await;
     assert!(cluster.told(restored, "put back to an older one"));
 
     // It stays out of consensus while nobody who knows better is running.
     cluster.kill9(witness);
     cluster.start(restored).await;
-    cluster.wait_text(restored, "/readyz", "not answering").await;
+    wait_unready(&cluster, restored, "not answering").await;
 
     // Once the cluster works without it, it ends, however often a supervisor starts it.
     cluster.start(witness).await;
@@ -118,7 +118,7 @@ async fn a_copy_does_not_pass_by_having_its_table_repaired() {
     std::fs::write(cluster.data_dir(restored).join("state.redb"), "").expect("written");
     cluster.start(first).await;
     cluster.spawn(restored);
-    cluster.wait_text(restored, "/readyz", FENCED).await;
+    wait_unready(&cluster, restored, FENCED).await;
     assert!(cluster.told(restored, "Repaired") && cluster.told(restored, "put back to an older one"));
 }
 
@@ -217,7 +217,7 @@ async fn a_term_that_a_copy_leads_again_raises_the_alarm_at_once() {
 
     assert_eq!(terms[0], terms[1]);
     cluster.start(has_all).await;
-    cluster.wait_text(has_all, "/readyz", "are missing in the cluster").await;
+    wait_unready(&cluster, has_all, "are missing in the cluster").await;
 }
 
 /// A copy of a running node knows all its runs, but not the last acknowledgements.
@@ -234,7 +234,7 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
 
     put_back(&cluster, restored, &copy);
     cluster.spawn(restored);
-    cluster.wait_text(restored, "/readyz", FENCED).await;
+    wait_unready(&cluster, restored, FENCED).await;
     assert!(cluster.told(restored, "but it acknowledged entry"));
 
     cluster.start(other).await;
@@ -314,7 +314,7 @@ async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
     let cluster = Cluster::started(3, &[]).await;
     let mut copies = Vec::new();
     for i in 0..3 {
-        cluster.ask_until(0, Request::put(&format!("/key/before-{i}?forward=true&ack=all"), "1"), 200).await;
+        cluster.ask_until(0, Request::put(format!("/key/before-{i}?forward=true&ack=all"), "1"), 200).await;
         cluster.stop(i).await;
         copies.push(keep_copy(&cluster, i));
         cluster.start(i).await;
@@ -353,7 +353,7 @@ async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
     voters.into_iter().for_each(start);
     let leader = cluster.wait_leader_among(&voters).await;
     cluster.put(leader, "/key/new", "1").await.expect(200);
-    cluster.wait_text(learner, "/readyz", "are missing in the cluster").await;
+    wait_unready(&cluster, learner, "are missing in the cluster").await;
 
     (0..4).for_each(|i| cluster.kill9(i));
     let dirs = [leader, learner].map(|i| cluster.data_dir(i).display().to_string());

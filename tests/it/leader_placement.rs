@@ -76,6 +76,6 @@ async fn a_priority_is_checked_and_has_no_effect_under_a_policy_with_turns() {
     assert!(refused.status.code() == Some(2) && told(&refused).contains("choose 0 to 1000"), "{refused:?}");
 
     let cluster = Cluster::started(1, &[("ELECTION", "lowest-id"), ("LEADER_PRIORITY", "7")]).await;
-    cluster.wait_told(0, "LEADER_PRIORITY has no effect with ELECTION=lowest-id").await;
+    cluster.wait_told(0, "LEADER_PRIORITY has no effect with BELLWETHER_ELECTION=lowest-id").await;
     wait_reason(&cluster, 0, "only-voter").await;
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use bellwether_client::{Error, ReadOptions, Value, WriteOptions};
 use serde_json::json;
 
-use crate::support::advice::{findings, paste, wait_choice, wait_one_cluster};
+use crate::support::advice::{findings, paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{Cluster, PATIENCE, Request, bellwether, client, done, eventually, told};
 
 const ALL: &[usize] = &[0, 1, 2];
@@ -14,14 +14,14 @@ const IN_CONFLICT: &str = "the nodes belong to different clusters";
 
 async fn put(cluster: &Cluster, i: usize, key: &str, value: &str) {
     cluster
-        .ask_until(i, Request::put(&format!("/key/{key}?forward=true"), json!(value).to_string()), 200)
+        .send_until(i, Request::put(format!("/key/{key}?forward=true"), json!(value).to_string()), 200)
         .await;
 }
 
 async fn expect_everywhere(cluster: &Cluster, key: &str, value: &str) {
     for i in ALL.iter().copied() {
         let read =
-            cluster.ask_until(i, Request::get(&format!("/key/{key}?consistency=linearizable")), 200).await;
+            cluster.ask_until(i, Request::get(format!("/key/{key}?consistency=linearizable")), 200).await;
         assert_eq!(read.json()["value"], value, "{key} on {}", cluster.name(i));
     }
 }
@@ -145,7 +145,7 @@ async fn the_first_node_rejoins_the_cluster_that_calls_it() {
     for others_run in [true, false] {
         ALL.iter().filter(|i| **i == 0 || !others_run).for_each(|i| cluster.kill9(*i));
         cluster.wipe(0);
-        cluster.start_alone(0).await;
+        cluster.spawn_with(0, &cluster.env_alone(0));
         if !others_run {
             cluster.wait_leader_among(&[0]).await;
             [1, 2].into_iter().for_each(|i| cluster.spawn_with(i, &cluster.env_to_join(i, 0)));
@@ -170,8 +170,8 @@ async fn a_stray_cluster_with_writes_gives_way_to_the_quorum() {
 
     // It remembers that without them.
     ALL.iter().for_each(|i| cluster.kill9(*i));
-    cluster.start_alone(0).await;
-    cluster.wait_text(0, "/readyz", "not answering").await;
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+    wait_unready(&cluster, 0, "not answering").await;
 
     [1, 2].into_iter().for_each(|i| cluster.spawn_with(i, &cluster.env_to_join(i, 0)));
     cluster.wait_leader_among(&[1, 2]).await;
@@ -193,7 +193,7 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
 
     for i in [1, 2] {
         cluster.start(i).await;
-        cluster.wait_text(i, "/readyz", IN_CONFLICT).await;
+        wait_unready(&cluster, i, IN_CONFLICT).await;
     }
     put(&cluster, 0, "meanwhile", "yes").await;
 
@@ -205,7 +205,7 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
     cluster.wait_status(1, |status| status["leaderId"].is_string()).await;
     cluster.put(1, "/key/config?forward=true", "1").await.expect(503);
 
-    cluster.start_alone(0).await;
+    cluster.start_with(0, &cluster.env_alone(0)).await;
     paste(&wait_choice(&cluster, "node-1", 2).await).expect("resolved");
     wait_one_cluster(&cluster, ALL).await;
     expect_everywhere(&cluster, "config", "good").await;
@@ -268,7 +268,7 @@ async fn a_read_replica_is_healthy() {
     let cluster = Cluster::new(2, &[]);
     cluster.start_alone(0).await;
     cluster
-        .ask_until(0, Request::post(&format!("/v1/members?learner=true&url={}", cluster.url(1)), ""), 200)
+        .ask_until(0, Request::post(format!("/v1/members?learner=true&url={}", cluster.url(1)), ""), 200)
         .await;
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
     wait_one_cluster(&cluster, &[0, 1]).await;

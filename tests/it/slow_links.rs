@@ -58,10 +58,10 @@ async fn default_settings_work_at_300_ms_with_tls_and_the_secret() {
 async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
     let ProxiedCluster { cluster, .. } =
         &ProxiedCluster::start(Cluster::new(3, &[]), far(320), Some(350)).await;
-    let ready = cluster.wait_text(1, "/readyz", "set ELECTION_TIMEOUT_MS=").await;
+    let ready = cluster.wait_text(1, "/readyz", "set BELLWETHER_ELECTION_TIMEOUT_MS=").await;
     assert!(ready.contains("the round trip between members is"), "{ready}");
     assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
-    cluster.wait_told(1, "set ELECTION_TIMEOUT_MS=").await;
+    cluster.wait_told(1, "set BELLWETHER_ELECTION_TIMEOUT_MS=").await;
 }
 
 /// The writes during the transfer would push the entries after the snapshot out of the log several times.

@@ -152,7 +152,7 @@ fn a_node_of_another_cluster_is_left_out() {
     let mut survey = healthy(3);
     let stranger = Facts { cluster_id: Some("other".to_owned()), term: 9, ..healthy(1).facts.remove(0) };
     survey.facts.extend([stranger, survey.facts[1].clone()]);
-    assert_eq!(found(&survey), [(Cause::NotExamined, "node-1".to_owned())]);
+    assert_eq!(found(&survey), [(Cause::Conflict, "node-1".to_owned())]);
     assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
 }
 

@@ -131,5 +131,5 @@ fn every_limit() {
     let long = format!("{} KiB", long_reads::LONG_BYTES / 1024);
     says(&["| long requests that wait", &long_reads::MAX_WAITING.to_string(), &long]);
     says(&["on one HTTP/2 connection", &grouped(limits.max_streams as usize)]);
-    says(&["`MAX_CONNECTIONS`", &limits.reserved_connections.to_string()]);
+    says(&["`BELLWETHER_MAX_CONNECTIONS`", &limits.reserved_connections.to_string()]);
 }

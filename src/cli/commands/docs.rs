@@ -213,7 +213,9 @@ mod tests {
         let defaults: BTreeMap<&str, &str> = defaults.collect();
         let is_setting = |code: &str| {
             let is_name = code.contains('_') && code.chars().all(|c| c.is_ascii_uppercase() || c == '_');
-            is_name && !code.starts_with("BELLWETHER_") && !code.starts_with("ETCD_")
+            // The command line has variables with the prefix, too.
+            let is_other = code.starts_with("BELLWETHER_") && !defaults.contains_key(code);
+            is_name && !is_other && !code.starts_with("ETCD_")
         };
         for page in [
             "troubleshooting",
@@ -233,12 +235,35 @@ mod tests {
             let parts: Vec<&str> = text.split('`').skip(1).collect();
             for (name, after) in parts.iter().zip(&parts[1..]).step_by(2).filter(|(code, _)| is_setting(code))
             {
-                let default =
-                    defaults.get(name).unwrap_or_else(|| panic!("{page}.md: {name} is not a setting"));
+                let variable = format!("BELLWETHER_{}", name.trim_start_matches("BELLWETHER_"));
+                let default = defaults
+                    .get(&variable[..])
+                    .unwrap_or_else(|| panic!("{page}.md: {name} is not a setting"));
                 let said = after.strip_prefix(" (").and_then(|rest| Some(rest.split_once(')')?.0));
                 let number = said.filter(|said| said.starts_with(|c: char| c.is_ascii_digit()));
                 assert!(default.contains(number.unwrap_or_default()), "{page}.md: {name} is {default}");
             }
+        }
+    }
+
+    /// A variable without the prefix has no effect, or is outdated.
+    #[test]
+    fn the_guides_spell_settings_so_that_they_work() {
+        let short = ["NODE_ID", "PORT", "PEERS", "DATA_DIR", "LISTEN", "ADVERTISE_URL"];
+        let command = WrittenSettings::augment_args(Command::new("serve"));
+        let names =
+            command.get_arguments().filter_map(|arg| Some(arg.get_long()?.replace('-', "_").to_uppercase()));
+        let names: Vec<String> = names.filter(|name| !short.contains(&&name[..])).collect();
+
+        let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+        let guides = docs.join("guides").read_dir().expect("a directory").flatten().map(|entry| entry.path());
+        // The grader sets variables for a student's node.
+        for page in
+            guides.chain([docs.join("troubleshooting.md")]).filter(|page| !page.ends_with("grading.md"))
+        {
+            let text = std::fs::read_to_string(&page).expect("a page");
+            let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+            assert_eq!(words.find(|word| names.iter().any(|name| name == word)), None, "{}", page.display());
         }
     }
 

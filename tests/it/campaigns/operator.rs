@@ -121,7 +121,7 @@ impl Site {
             self.writes += 1;
             let key = format!("/key/w{}", self.writes);
             let reply =
-                self.cluster.send(i, Request::put(&format!("{key}?forward=true&timeout=1s"), "1")).await;
+                self.cluster.send(i, Request::put(format!("{key}?forward=true&timeout=1s"), "1")).await;
             if reply.is_ok_and(|reply| reply.status == 200) {
                 acknowledged.push((i, key));
             }
@@ -146,7 +146,7 @@ impl Site {
     async fn check_one_history(&mut self) -> Vec<usize> {
         let acknowledged = self.write().await;
         for ((a, key), (b, _)) in acknowledged.iter().flat_map(|a| acknowledged.iter().map(move |b| (a, b))) {
-            let read = self.cluster.send(*b, Request::get(&format!("{key}?consistency=linearizable"))).await;
+            let read = self.cluster.send(*b, Request::get(format!("{key}?consistency=linearizable"))).await;
             let is_missing = read.is_ok_and(|read| read.status == 404);
             assert!(
                 !is_missing || !self.are_one(*a, *b).await,
@@ -270,7 +270,7 @@ async fn episode(seed: u64) -> Option<usize> {
         site.supervise().await;
 
         if let (true, [touched], Some((_, key))) = (was_whole, &touched[..], before.last()) {
-            let read = Request::get(&format!("{key}?consistency=linearizable"));
+            let read = Request::get(format!("{key}?consistency=linearizable"));
             eventually(PATIENCE, || async {
                 let reply =
                     site.cluster.send((touched + 1) % 3, read.clone()).await.map_err(|it| it.to_string())?;

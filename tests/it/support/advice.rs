@@ -36,6 +36,16 @@ pub async fn wait_choice(cluster: &Cluster, nodes: &str, among: usize) -> Value 
     .await
 }
 
+/// Waits until a node is unready for this reason. It may restart on the way there.
+pub async fn wait_unready(cluster: &Cluster, i: usize, reason: &str) {
+    eventually(PATIENCE, || async {
+        let reply =
+            cluster.send(i, super::Request::get("/readyz")).await.map_err(|error| error.to_string())?;
+        if reply.status == 503 && reply.text().contains(reason) { Ok(()) } else { Err(reply.text()) }
+    })
+    .await;
+}
+
 /// Succeeds if these nodes are ready members of one cluster that has no others, and `doctor` sees no conflict.
 pub async fn is_one_cluster(cluster: &Cluster, nodes: &[usize]) -> Result<(), String> {
     let mut ids = Vec::new();

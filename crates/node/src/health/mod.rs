@@ -18,6 +18,7 @@ mod alarm;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 
 use bellwether_base::error::{Error, LeaderHint, Result};
 use bellwether_base::types::Role;
@@ -55,7 +56,7 @@ pub enum Gate {
 pub const CHECKING: &str = "no quorum: this node still compares its data with that of the other nodes";
 
 pub struct Health {
-    gate: RwLock<Gate>,
+    gate: watch::Sender<Gate>,
     /// The event that a node without a cluster waits for.
     waits_for: Mutex<String>,
     draining: AtomicBool,
@@ -71,7 +72,7 @@ impl Health {
     /// `alarm`: the alarm that the data directory remembers.
     pub fn new(alarm: Option<Alarm>) -> Self {
         Self {
-            gate: RwLock::new(Gate::Checking),
+            gate: watch::Sender::new(Gate::Checking),
             waits_for: Mutex::new("starting".to_owned()),
             draining: AtomicBool::new(false),
             failure: Mutex::new(None),
@@ -92,19 +93,24 @@ impl Health {
     }
 
     pub fn set_gate(&self, gate: Gate) {
-        *self.gate.write() = gate;
+        self.gate.send_replace(gate);
     }
 
     pub fn is_open(&self) -> bool {
-        *self.gate.read() == Gate::Open
+        *self.gate.borrow() == Gate::Open
+    }
+
+    pub async fn until_open(&self) {
+        let opened = self.gate.subscribe().wait_for(|gate| *gate == Gate::Open).await.map(drop);
+        opened.expect("this has the sender");
     }
 
     pub fn is_held(&self) -> bool {
-        matches!(*self.gate.read(), Gate::Held(_))
+        matches!(*self.gate.borrow(), Gate::Held(_))
     }
 
     pub fn why_held(&self) -> Option<String> {
-        match &*self.gate.read() {
+        match &*self.gate.borrow() {
             Gate::Held(why) => Some(why.clone()),
             Gate::Checking | Gate::Open => None,
         }
@@ -117,7 +123,7 @@ impl Health {
     /// Returns an error unless this node may answer for its whole cluster. A caller that waits for a leader also
     /// waits for the first comparison.
     pub fn require_open(&self, role: Role) -> Result<()> {
-        match &*self.gate.read() {
+        match &*self.gate.borrow() {
             Gate::Open => Ok(()),
             Gate::Checking => Err(Error::NoQuorum { role, why: CHECKING.to_owned() }),
             Gate::Held(why) => Err(Error::NotReady { why: why.clone() }),

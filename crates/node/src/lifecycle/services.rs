@@ -106,7 +106,7 @@ impl Node {
             tasks.0.spawn_on(feeding, &world.threads.next_serving());
         }
         tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
-        tasks.spawn(reads.clone().recover());
+        tasks.spawn(reads.clone().recover(health.clone()));
         self.measure_health(registration.clone(), had_cluster, tasks);
 
         let members = Arc::new(Members {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
+use crate::health::Health;
 use crate::lease_clock::LeaseClock;
 use crate::planted;
 use bellwether_base::env::Timer;
@@ -79,9 +80,11 @@ impl ClusterReads {
     }
 
     /// Notes when everything applied before the last stop is applied again.
-    pub async fn recover(self: Arc<Self>) {
+    pub async fn recover(self: Arc<Self>, health: Arc<Health>) {
         self.consensus.recovered().await;
         self.recovered.store(true, Ordering::Relaxed);
+
+        health.until_open().await;
         // Scripts that start an etcd wait for these words.
         tracing::info!("This node is ready to serve client requests");
     }

@@ -33,11 +33,13 @@ pub fn describe(
     }
 
     if let Some(earlier) = earlier.filter(|earlier| !rivals.answers(ClusterId(earlier.cluster))) {
+        let names = earlier.nodes.iter().map(|node| &node.name);
+        let names: Vec<&String> = names.filter(|name| !sides.iter().any(|side| side.has(name))).collect();
         sides.push(Side {
             keys: earlier.keys,
             revision: earlier.revision,
             newest_write_ms: Some(earlier.newest_write_ms).filter(|ms| *ms > 0),
-            ..silent(ClusterId(earlier.cluster), earlier.nodes.iter().map(|node| &node.name))
+            ..silent(ClusterId(earlier.cluster), names.into_iter())
         });
     } else if let Some(fence) = fence.filter(|_| sides.len() == 1) {
         let side = silent(me.cluster, fence.witnesses.iter().map(|it| &it.name));

@@ -165,6 +165,11 @@ impl Arbiter {
         let others_serve = members.iter().any(|it| it.stance.state == State::Serving && it.leader.is_some());
         let is_serving = me.stance.state == State::Serving;
 
+        // A rival that no longer answers may only be restarting. It is gone when something else answers for it.
+        self.record.yields.take_if(|rival| rivals.is_gone(rival, round));
+        self.undecided
+            .take_if(|(rival, seen)| now >= *seen + SILENCE_TIMEOUT || rivals.is_gone(rival, round));
+
         match rivals.contest(round.may_be_new) {
             Contest::Depart(departure) => return Action::Depart(departure),
             Contest::Yield(rival) if !is_made(Mistake::YieldForgotten) => {
@@ -178,10 +183,9 @@ impl Arbiter {
             Contest::Win => {}
         }
 
-        // This node beats all rivals that answer, but one that it has met before may only be restarting.
-        self.record.yields.take_if(|rival| others_serve || !rivals.is_silent(rival, round));
-        self.undecided
-            .take_if(|(rival, seen)| now >= *seen + SILENCE_TIMEOUT || !rivals.is_silent(rival, round));
+        // This node beats all rivals that answer.
+        self.record.yields.take_if(|rival| others_serve || rivals.answers(ClusterId(rival.cluster)));
+        self.undecided.take_if(|(rival, _)| rivals.answers(ClusterId(rival.cluster)));
         let member_yields = !is_serving && !others_serve && rivals.absent_winner().is_some();
         if self.record.yields.is_some() || self.undecided.is_some() || member_yields {
             return Action::Hold;

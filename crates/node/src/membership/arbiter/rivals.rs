@@ -212,7 +212,8 @@ impl<'a> Rivals<'a> {
             let is_settled = me.stance.state == State::Held
                 && me.contents.applied >= me.contents.last.map_or(0, |last| last.index)
                 && rival.nodes.iter().any(|node| node.stance.state == State::Serving);
-            let is_invited = rival.is_related || may_be_new;
+            let is_name_free = rival.nodes.iter().all(|node| node.name != me.name);
+            let is_invited = (rival.is_related || may_be_new) && is_name_free;
             return match is_settled && is_invited {
                 true => Contest::Depart(Departure {
                     urls: rival.nodes.iter().map(|node| node.url.clone()).collect(),
@@ -233,12 +234,12 @@ impl<'a> Rivals<'a> {
         }
     }
 
-    /// Whether an earlier rival may still exist, although none of its nodes answers as such.
-    pub fn is_silent(&self, earlier: &Yield, round: &Round) -> bool {
+    /// Whether an earlier rival has left all its addresses, or this node no longer names them.
+    pub fn is_gone(&self, earlier: &Yield, round: &Round) -> bool {
         let is_silent = |node: &pb::Rival| {
             round.silent.get(&node.url).is_some_and(|link| link.is_configured() || node.called_as != 0)
         };
-        !self.answers(ClusterId(earlier.cluster)) && earlier.nodes.iter().any(is_silent)
+        !self.answers(ClusterId(earlier.cluster)) && !earlier.nodes.iter().any(is_silent)
     }
 
     pub fn answers(&self, cluster: ClusterId) -> bool {

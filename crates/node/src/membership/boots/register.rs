@@ -195,6 +195,7 @@ impl Registration {
             for (member, asked) in others.iter().zip(asked) {
                 if let Err(why) = asked
                     && began.elapsed() > TELL_AFTER
+                    && self.guard.conflict().is_none()
                     && told.insert(member.id)
                 {
                     let why = match refused::ask(&self.local, &member.url).await {

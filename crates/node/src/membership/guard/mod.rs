@@ -4,6 +4,7 @@
 //! A member starts with two gates closed. The one for clients is in [`Health`], and the one for members is
 //! [`Guard::cleared`]. A decision closes a gate before it is published, and opens one only after it is on disk.
 
+mod conflicts;
 pub mod evidence;
 mod inbox;
 mod rounds;
@@ -26,12 +27,13 @@ use bellwether_base::proto::data::Departure;
 use bellwether_base::proto::log::Membership as MembershipMessage;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId};
-use bellwether_doctor::{Conflict, Side};
+use bellwether_doctor::Conflict;
 use bellwether_raft::Consensus;
 use bellwether_raft::view::first_http;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
+use self::conflicts::Conflicts;
 use self::inbox::Inbox;
 use super::arbiter::{Action, Arbiter, Decision, Link, Report, State};
 use super::boots::{BootRecord, PeerBoots};
@@ -44,10 +46,7 @@ use crate::health::{Exit, Gate, Health};
 /// The pause between two rounds, and after a round that has changed something, to which other nodes now react.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
-/// An operator's choice reaches the nodes one by one. It stays valid for this long after the first ones have changed
-/// the conflict.
-const CHOICE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time in which the reply to that choice leaves this node, before it closes its ports.
+/// The time in which the reply to an operator's choice leaves this node, before it closes its ports.
 const LAST_REPLY: Duration = Duration::from_millis(200);
 
 pub struct Guard {
@@ -61,17 +60,10 @@ pub struct Guard {
     arbiter: Mutex<Arbiter>,
     /// Held from a decision until it is carried out.
     deciding: tokio::sync::Mutex<()>,
-    /// The present conflict, and those of the last minute that had other nodes.
     conflicts: Mutex<Conflicts>,
     inbox: Mutex<Inbox>,
     news: Notify,
     is_cleared: watch::Sender<bool>,
-}
-
-#[derive(Default)]
-struct Conflicts {
-    present: Option<Conflict>,
-    ended: Vec<(Instant, Conflict)>,
 }
 
 impl Guard {
@@ -177,7 +169,7 @@ impl Guard {
     }
 
     pub fn conflict(&self) -> Option<Conflict> {
-        self.conflicts.lock().present.clone()
+        self.conflicts.lock().present().cloned()
     }
 
     /// Opens both gates for a node that has just bootstrapped or joined its cluster.
@@ -269,7 +261,7 @@ impl Guard {
         }
         let is_unsettled = action == Action::Wait || arbiter.stance() != before.stance();
         *self.arbiter.lock() = arbiter;
-        self.publish(conflict, action != Action::Wait);
+        self.conflicts.lock().update(conflict);
 
         match action {
             Action::Serve | Action::Hold => {
@@ -293,28 +285,6 @@ impl Guard {
     async fn save(&self, change: impl FnOnce(&mut Identity) + Send + 'static) -> io::Result<()> {
         let local = self.local.clone();
         self.local.small_files.write(move || local.change_identity(change)).await
-    }
-
-    /// Shows the conflict to operators. It is logged when its sides change, and not with each new revision.
-    fn publish(&self, conflict: Option<Conflict>, is_settled: bool) {
-        let outline = |conflict: &Conflict| -> Vec<(String, bool)> {
-            conflict.sides.iter().map(|side| (Side::names(side), side.is_serving)).collect()
-        };
-        let mut conflicts = self.conflicts.lock();
-        let before = std::mem::replace(&mut conflicts.present, conflict.clone());
-        if before.as_ref().map(outline) == conflict.as_ref().map(outline) {
-            return;
-        }
-
-        conflicts.ended.retain(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
-        conflicts.ended.extend(before.map(|before| (Instant::now(), before)));
-        match conflict {
-            Some(conflict) if is_settled => {
-                tracing::warn!("Conflict: {}: {conflict}. {CHOOSE_A_HISTORY}", conflict.cause())
-            }
-            Some(conflict) => tracing::info!("Waiting for the other side to give way: {conflict}"),
-            None => tracing::info!("The conflict is over"),
-        }
     }
 
     async fn depart(&self, departure: Departure) -> Exit {
@@ -351,7 +321,8 @@ impl Guard {
     /// Keeps the data of the node `keep`, as [`Arbiter::on_choice`] describes. Returns whether this node departs.
     pub async fn resolve(&self, consensus: Option<&Consensus>, keep: &str, recovers: bool) -> Result<bool> {
         let _deciding = self.deciding.lock().await;
-        let conflict = self.conflict_about(keep).filter(|_| self.local.identity.lock().begun().is_some());
+        let conflict =
+            self.conflicts.lock().about(keep).filter(|_| self.local.identity.lock().begun().is_some());
         let conflict = conflict.ok_or_else(|| Error::Invalid("this node knows of no conflict".to_owned()))?;
 
         let mut arbiter = self.arbiter.lock().clone();
@@ -371,15 +342,6 @@ impl Guard {
         *self.arbiter.lock() = arbiter;
         self.news.notify_one();
         Ok(departs)
-    }
-
-    /// The newest recent conflict in which this node has heard from `node`, or else the present one.
-    fn conflict_about(&self, node: &str) -> Option<Conflict> {
-        let conflicts = self.conflicts.lock();
-        let ended = conflicts.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
-        let mut recent = conflicts.present.iter().chain(ended.map(|(_, conflict)| conflict));
-        let has_heard = |conflict: &&Conflict| conflict.side_of(node).is_ok_and(|side| !side.is_silent);
-        recent.find(has_heard).or(conflicts.present.as_ref()).cloned()
     }
 }
 

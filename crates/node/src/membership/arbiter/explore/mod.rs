@@ -4,6 +4,7 @@
 //! acknowledges a write. Then an operator follows the advice, once for each choice that it offers, and must end with one
 //! working cluster. `model` has the nodes.
 
+mod consensus;
 mod model;
 
 use std::collections::BTreeSet;
@@ -325,21 +326,26 @@ fn recover(site: &mut Site) {
     site.machines[0].dir = site.restored(0, &writes.unwrap_or_default());
 }
 
+/// Returns the state after an action, unless that breaks a rule.
+fn attempt(site: &Site, archive: &Archive, act: Act) -> Result<Site, String> {
+    let mut next = site.clone();
+    perform(&mut next, archive, act);
+    next.settle();
+    check_state(&next)?;
+    check_change(site, &next, act)?;
+
+    write(&mut next);
+    let choices = follow_advice(next.clone(), 0)?;
+    (1..choices).try_for_each(|choice| follow_advice(next.clone(), choice).map(drop))?;
+    Ok(next)
+}
+
 /// Returns the number of sequences that it has tried.
 fn walk(site: &Site, archive: &Archive, path: &mut Vec<Act>, depth: usize) -> Result<usize, String> {
     let mut sequences = 0;
     for act in ACTS {
         path.push(act);
-        let mut next = site.clone();
-        perform(&mut next, archive, act);
-        next.settle();
-        let checked = check_state(&next).and_then(|()| check_change(site, &next, act)).and_then(|()| {
-            write(&mut next);
-            let choices = follow_advice(next.clone(), 0)?;
-            (1..choices).try_for_each(|choice| follow_advice(next.clone(), choice).map(drop))
-        });
-        checked.map_err(|why| format!("{why}: {path:?}"))?;
-
+        let next = attempt(site, archive, act).map_err(|why| format!("{why}: {path:?}"))?;
         sequences += 1;
         if depth > 1 {
             sequences += walk(&next, archive, path, depth - 1)?;
@@ -349,12 +355,13 @@ fn walk(site: &Site, archive: &Archive, path: &mut Vec<Act>, depth: usize) -> Re
     Ok(sequences)
 }
 
+const WITH_PEERS: [Settings; NODES] = [Settings::Peers, Settings::Peers, Settings::Peers, Settings::Join(0)];
+const GROWN: [Settings; NODES] = [Settings::Alone, Settings::Join(0), Settings::Join(0), Settings::Join(0)];
+const PODS: [Settings; NODES] = [Settings::Pod, Settings::Pod, Settings::Pod, Settings::Join(0)];
+
 fn explore(depth: usize) -> Result<usize, String> {
-    use Settings::{Alone, Join, Peers, Pod};
     let mut sequences = 0;
-    for settings in
-        [[Peers, Peers, Peers, Join(0)], [Alone, Join(0), Join(0), Join(0)], [Pod, Pod, Pod, Join(0)]]
-    {
+    for settings in [WITH_PEERS, GROWN, PODS] {
         let (site, archive) = set_up(settings);
         let walked = walk(&site, &archive, &mut Vec::new(), depth);
         sequences += walked.map_err(|why| format!("{why}, with {settings:?}"))?;
@@ -376,32 +383,41 @@ fn any_three_actions_of_an_operator_leave_one_cluster() {
 #[test]
 fn every_mistake_of_the_arbiter_is_noticed() {
     use Act::{Configure, Restart, Restore, RestoreOtherBackup, RollBack, Switch, Wipe};
-    let grown = [Settings::Alone, Settings::Join(0), Settings::Join(0), Settings::Join(0)];
-    let others: &[usize] = &[1, 2, LEARNER];
-    let all: &[usize] = &[0, 1, 2, LEARNER];
+    const OTHERS: Act = Switch(&[1, 2, LEARNER]);
+    const AROUND: Act = Switch(&[0, 2, LEARNER]);
+    const REPLICA: Act = Switch(&[LEARNER]);
+    let tie = [Restore(VOTERS), RestoreOtherBackup(&[1]), Configure(Settings::Alone, &[0]), Restart(VOTERS)];
 
-    // Each mistake has a beginning from which one more action must expose it.
-    for (mistake, beginning, says) in [
-        (Mistake::TieIgnored, vec![Switch(others), Restore(&[0]), RestoreOtherBackup(&[1])], "two histories"),
-        (Mistake::WinnerDoesNotWait, vec![Switch(others), Wipe(&[0])], "before its rival has stopped"),
-        (Mistake::YieldForgotten, vec![Switch(others), Restore(&[0]), Switch(others)], "revived"),
-        (Mistake::CallersIgnored, vec![], "two histories"),
-        (Mistake::EmptinessIgnored, vec![Configure(Settings::Peers, VOTERS), Restart(all)], "empty cluster"),
+    for (mistake, settings, acts, says) in [
+        (Mistake::TieIgnored, WITH_PEERS, &tie[..], "before its rival has stopped"),
+        (
+            Mistake::WinnerDoesNotWait,
+            WITH_PEERS,
+            &[AROUND, Configure(Settings::Alone, &[1]), Wipe(&[1]), AROUND],
+            "before its rival has stopped",
+        ),
+        (Mistake::YieldForgotten, GROWN, &[OTHERS, Restore(&[0]), OTHERS, Switch(&[0])], "revived"),
+        (Mistake::CallersIgnored, GROWN, &[Wipe(&[0])], "two histories"),
+        (Mistake::EmptinessIgnored, WITH_PEERS, &[Wipe(VOTERS), Switch(&[0])], "stands beside the data"),
         (
             Mistake::AnyWitnessWins,
-            vec![Switch(&[LEARNER]), RollBack(Snapshot::Cold, VOTERS)],
+            WITH_PEERS,
+            &[REPLICA, RollBack(Snapshot::Cold, VOTERS), REPLICA],
             "stopped a quorum",
         ),
-        (Mistake::AppliedIgnored, vec![], "forgotten acknowledgements"),
+        (
+            Mistake::AppliedIgnored,
+            WITH_PEERS,
+            &[Switch(&[0]), RollBack(Snapshot::Live, &[1])],
+            "forgotten acknowledgements",
+        ),
     ] {
-        let (mut site, archive) = set_up(grown);
+        let (site, archive) = set_up(settings);
+        let run = || acts.iter().try_fold(site.clone(), |site, act| attempt(&site, &archive, *act)).map(drop);
+        assert_eq!(run(), Ok(()), "without {mistake:?}");
+
         MADE.set(Some(mistake));
-        for act in &beginning {
-            perform(&mut site, &archive, *act);
-            site.settle();
-            write(&mut site);
-        }
-        let found = walk(&site, &archive, &mut Vec::new(), 2);
+        let found = run();
         MADE.set(None);
         assert!(found.as_ref().is_err_and(|why| why.contains(says)), "{mistake:?}: {found:?}");
     }

@@ -1,6 +1,5 @@
-//! Four machines with real arbiters, and the least of directories, processes and Raft that these need.
-//!
-//! All running nodes reach each other. An entry is committed and applied as soon as a leader appends it.
+//! Four machines with real arbiters, and the least of directories and processes that these need. All running nodes
+//! reach each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +11,9 @@ use bellwether_base::proto::peer::Run;
 use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
 use bellwether_doctor::Conflict;
 
-use super::super::planted::{Mistake, is_made};
-use super::super::{Action, Arbiter, Contents, Found, Link, Newcomer, Record, Report, Round, State};
+use crate::membership::arbiter::{
+    Action, Arbiter, Contents, Found, Link, Newcomer, Record, Report, Round, State,
+};
 use crate::membership::boots::BootRecord;
 use crate::membership::bootstrap::decide::{Acquaintance, Answer, Begun, Me, NoAnswer, Step};
 use crate::membership::bootstrap::founding::FoundingSet;
@@ -45,9 +45,9 @@ pub struct Directory {
     nonces: Vec<u64>,
     recorded: Option<FoundingSet>,
     pub ids: Option<(ClusterId, MemberId)>,
-    term: u64,
+    pub term: u64,
     pub log: Vec<(u64, Change)>,
-    boots: BTreeMap<MemberId, BootRecord>,
+    pub boots: BTreeMap<MemberId, BootRecord>,
     /// The digest of the backup, and the writes in it.
     backup: Option<(u64, usize)>,
     record: Record,
@@ -81,7 +81,7 @@ impl Directory {
         self.membership().1
     }
 
-    fn last(&self) -> Option<LogId> {
+    pub fn last(&self) -> Option<LogId> {
         self.log.last().map(|(term, _)| LogId { term: *term, index: self.log.len() as u64 - 1 })
     }
 }
@@ -100,10 +100,10 @@ pub enum Settings {
 pub struct Process {
     arbiter: Arbiter,
     started: Instant,
-    boot: BootRecord,
+    pub boot: BootRecord,
     /// It may talk to the other members.
     pub is_cleared: bool,
-    refusals: BTreeMap<MemberId, String>,
+    pub refusals: BTreeMap<MemberId, String>,
     pub leader: Option<usize>,
     pub conflict: Option<Conflict>,
 }
@@ -141,10 +141,6 @@ fn url(node: usize) -> String {
 
 fn incarnation(dir: &Directory) -> Incarnation {
     Incarnation(uuid::Uuid::from_u128(dir.incarnation.into()))
-}
-
-fn majority(members: &[Member]) -> usize {
-    members.iter().filter(|member| member.is_voter).count() / 2 + 1
 }
 
 impl Site {
@@ -346,8 +342,9 @@ impl Site {
                 None => drop(round.silent.insert(url(other), link)),
             }
         }
-        let is_rival = |(peer, _): &(Report, Link)| {
-            peer.stance.rivals.contains(&me.member) && self.acknowledges(node_of(&peer.url)).is_some()
+        let is_rival = |(peer, link): &(Report, Link)| {
+            let is_related = link.member.is_some() || peer.stance.rivals.contains(&me.member);
+            peer.cluster != me.cluster && is_related && self.acknowledges(node_of(&peer.url)).is_some()
         };
         let rival_acknowledges = round.peers.iter().any(is_rival);
         let others_serve =
@@ -505,102 +502,5 @@ impl Site {
         let process = process.as_mut().expect("it runs");
         process.arbiter.on_new_cluster();
         process.is_cleared = true;
-    }
-
-    /// Commits a change on the leader and all who follow it.
-    pub fn append(&mut self, leader: usize, change: Change) {
-        let term = self.machines[leader].dir.term;
-        self.machines[leader].dir.log.push((term, change));
-        let log = self.machines[leader].dir.log.clone();
-        for Machine { dir, process, .. } in &mut self.machines {
-            if process.as_ref().is_some_and(|process| process.leader == Some(leader)) {
-                dir.is_in_alarm |= !log.starts_with(&dir.log) && !dir.writes().is_empty();
-                dir.term = term;
-                if !dir.is_in_alarm {
-                    dir.log.clone_from(&log);
-                }
-            }
-        }
-    }
-
-    /// Lets `witness` check and record the boot of `node`, as a registration and the later messages do.
-    fn admit(&mut self, witness: usize, node: usize) -> bool {
-        let Machine { dir, process, .. } = &self.machines[node];
-        let applied = dir.last().map_or(0, |last| last.index);
-        let boot = BootRecord { applied, ..process.as_ref().expect("it runs").boot.clone() };
-        let member = dir.ids.expect("a member").1;
-
-        let dir = &mut self.machines[witness].dir;
-        let is_copy = dir.boots.get(&member).is_some_and(|known| {
-            let has_lost = boot.has_lost_entries_of(known) && !is_made(Mistake::AppliedIgnored);
-            known.run != boot.run && (!boot.descends_from(known.run) || has_lost)
-        });
-        if is_copy {
-            let witness = dir.ids.expect("a member").1;
-            self.machines[node]
-                .process
-                .as_mut()
-                .expect("it runs")
-                .refusals
-                .insert(witness, "a copy".to_owned());
-            return false;
-        }
-        dir.boots.insert(member, boot);
-        true
-    }
-
-    /// Connects the members, and elects leaders.
-    pub fn replicate(&mut self) {
-        let mut connected = [[false; NODES]; NODES];
-        for (a, b) in (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))) {
-            let is_in = |node: usize| self.machines[node].process.as_ref().is_some_and(|it| it.is_cleared);
-            let (own, other) = (&self.machines[a].dir, &self.machines[b].dir);
-            let is_member = |(cluster, id): (ClusterId, MemberId)| {
-                own.ids.is_some_and(|ids| ids.0 == cluster)
-                    && own.members().iter().any(|member| member.id == id)
-            };
-            if is_in(a) && is_in(b) && other.ids.is_some_and(is_member) {
-                connected[a][b] = a == b || (self.admit(a, b) & self.admit(b, a));
-            }
-        }
-
-        let leads =
-            |node: usize| self.machines[node].process.as_ref().is_some_and(|it| it.leader == Some(node));
-        let mut candidates: Vec<usize> = (0..NODES).collect();
-        candidates.sort_by_key(|node| std::cmp::Reverse((leads(*node), self.machines[*node].dir.last())));
-        let incumbents: Vec<usize> = (0..NODES).filter(|node| leads(*node)).collect();
-        self.machines.iter_mut().flat_map(|machine| &mut machine.process).for_each(|it| it.leader = None);
-        for candidate in candidates {
-            self.elect(candidate, connected[candidate], incumbents.contains(&candidate));
-        }
-    }
-
-    fn elect(&mut self, candidate: usize, connected: [bool; NODES], is_incumbent: bool) {
-        let is_free = |node: usize| {
-            connected[node] && self.machines[node].process.as_ref().is_some_and(|it| it.leader.is_none())
-        };
-        let members = self.machines[candidate].dir.members();
-        let voters: Vec<usize> =
-            members.iter().filter(|it| it.is_voter && is_free(it.node)).map(|it| it.node).collect();
-        if !voters.contains(&candidate) || voters.len() < majority(members) {
-            return;
-        }
-
-        let followers: Vec<usize> = (0..NODES).filter(|node| is_free(*node)).collect();
-        let is_behind = |node: &usize| {
-            let dir = &self.machines[*node].dir;
-            !dir.is_in_alarm && dir.log != self.machines[candidate].dir.log
-        };
-        let has_news = followers.iter().any(is_behind);
-        let term = followers.iter().map(|node| self.machines[*node].dir.term).max().unwrap_or_default();
-        for node in followers {
-            self.machines[node].process.as_mut().expect("it runs").leader = Some(candidate);
-        }
-        if !is_incumbent {
-            self.machines[candidate].dir.term = term + 1;
-        }
-        if !is_incumbent || has_news {
-            self.append(candidate, Change::Blank);
-        }
     }
 }
