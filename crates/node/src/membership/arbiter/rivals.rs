@@ -158,7 +158,7 @@ pub enum Contest {
     Win,
     /// This rival wins for now, or nothing decides.
     Hold(Yield),
-    /// This rival serves, and would win even if all members of this node's cluster answered.
+    /// This rival has a quorum, and would win even if all members of this node's cluster answered.
     Yield(Yield),
     /// A rival serves all that this node has.
     Depart(Departure),
@@ -225,10 +225,11 @@ impl<'a> Rivals<'a> {
             };
         }
 
-        // The order in which the members start must not decide.
+        // The order in which the members start must not decide. The rival may serve as soon as it sees this node
+        // held, so the record must not wait until it does.
         let complete =
             Strength { size: me.voters.len(), has_quorum: true, is_serving: false, ..self.strength.clone() };
-        match rival.is_related && rival.strength.is_serving && rank(&complete, &rival.strength).is_lt() {
+        match rival.is_related && rival.strength.has_quorum && rank(&complete, &rival.strength).is_lt() {
             true => Contest::Yield(rival.to_yield()),
             false => Contest::Hold(rival.to_yield()),
         }
