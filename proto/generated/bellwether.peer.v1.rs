@@ -624,6 +624,36 @@ pub struct HelloRequest {
     /// address, or 0. Older versions send none.
     #[prost(message, optional, tag = "2")]
     pub header: ::core::option::Option<Header>,
+    /// The sender has the receiver's address in `PEERS` or `JOIN`.
+    #[prost(bool, tag = "3")]
+    pub is_in_settings: bool,
+    /// Only from a member without a leader. The reply's report compares it with the receiver's log.
+    #[prost(message, optional, tag = "4")]
+    pub sample: ::core::option::Option<LogSample>,
+}
+/// A few points of a log, by which a member can tell whether it has the same history.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogSample {
+    #[prost(message, optional, tag = "1")]
+    pub applied: ::core::option::Option<log_sample::Entry>,
+    #[prost(message, optional, tag = "2")]
+    pub last: ::core::option::Option<log_sample::Entry>,
+    /// The last leader that the sender has followed or been, and its term. 0: it has voted since.
+    #[prost(uint64, tag = "3")]
+    pub leader: u64,
+    #[prost(uint64, tag = "4")]
+    pub leader_term: u64,
+}
+/// Nested message and enum types in `LogSample`.
+pub mod log_sample {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Entry {
+        #[prost(message, optional, tag = "1")]
+        pub id: ::core::option::Option<super::LogId>,
+        /// Of the payload. Absent if the entry cannot be read.
+        #[prost(fixed32, optional, tag = "2")]
+        pub checksum: ::core::option::Option<u32>,
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Identity {
@@ -731,6 +761,8 @@ pub struct Report {
     pub side_size: u32,
     #[prost(bool, tag = "17")]
     pub side_has_quorum: bool,
+    #[prost(enumeration = "report::Overlap", tag = "18")]
+    pub overlap: i32,
 }
 /// Nested message and enum types in `Report`.
 pub mod report {
@@ -779,6 +811,48 @@ pub mod report {
                 "HELD" => Some(Self::Held),
                 "ROLLED_BACK" => Some(Self::RolledBack),
                 "LEFT_BEHIND" => Some(Self::LeftBehind),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Overlap {
+        /// As far as the sample of the request shows, or there was none.
+        SameHistory = 0,
+        /// It lacks the entry that the sender has applied, but may only lag.
+        Lacks = 1,
+        /// It has applied another entry in that place, or has seen the same term with other entries or another leader.
+        Contradicts = 2,
+    }
+    impl Overlap {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::SameHistory => "SAME_HISTORY",
+                Self::Lacks => "LACKS",
+                Self::Contradicts => "CONTRADICTS",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SAME_HISTORY" => Some(Self::SameHistory),
+                "LACKS" => Some(Self::Lacks),
+                "CONTRADICTS" => Some(Self::Contradicts),
                 _ => None,
             }
         }

@@ -329,6 +329,42 @@ async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
     cluster.get(0, "/key/before-2?consistency=linearizable").await.expect(200);
 }
 
+/// No boot shows this rollback, and the older copies may use the terms of the newest one again.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_snapshot_of_running_nodes_can_be_chosen_after_the_others_have_continued() {
+    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), PATIENT]).await;
+    let (older, newest) = ([0, 1], 2);
+    let snapshot = |i: usize| {
+        cluster.pause(i);
+        let copy = keep_copy(&cluster, i);
+        cluster.resume(i);
+        copy
+    };
+    cluster.ask_until(0, Request::put("/key/first?forward=true&ack=all", "1"), 200).await;
+    let copies = older.map(snapshot);
+    let successor = cluster.name(usize::from(cluster.wait_leader().await == 0));
+    cluster.ask_until(0, Request::post(format!("/v1/leader?to={successor}"), ""), 200).await;
+    write(&cluster, cluster.wait_leader().await).await;
+    cluster.wait_equal_hashes().await;
+    cluster.stop(newest).await;
+
+    older.into_iter().for_each(|i| put_back(&cluster, i, &copies[i]));
+    older.into_iter().for_each(|i| cluster.spawn(i));
+    let leader = cluster.wait_leader_among(&older).await;
+    for key in 0..2 * WRITES {
+        cluster.put(leader, &format!("/key/new{key}"), "1").await.expect(200);
+    }
+    cluster.spawn(newest);
+    let choice = wait_choice(&cluster, "node-3", 2).await;
+    cluster.put(leader, "/key/meanwhile", "1").await.expect(200);
+
+    // A command that is interrupted after its first request can be finished.
+    cluster.post(newest, "/v1/resolve?keep=node-3&recover=true", "").await.expect(200);
+    eventually(PATIENCE, || async { paste(&choice) }).await;
+    wait_one_cluster(&cluster, &[0, 1, 2]).await;
+    expect_all_writes(&cluster, 0).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
     let cluster = Cluster::new(4, &[]);

@@ -104,9 +104,11 @@ async fn different_backups_wait_for_a_choice() {
     let status = bellwether(&["status", "--endpoint", &cluster.urls().join(",")]);
     assert_eq!(status.status.code(), Some(1));
     assert!(
-        told(&status).contains("resolve --keep node-3") && told(&status).contains("newest write at"),
+        told(&status).contains("resolve --keep node-3") && told(&status).contains("no write since"),
         "{status:?}"
     );
+
+    assert!(!told(&status).contains("newest write") && !told(&status).contains("u001b"), "{status:?}");
 
     paste(&choice).expect("resolved");
     wait_one_cluster(&cluster, ALL).await;
@@ -213,6 +215,123 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_nodes_join_the_restored_one_that_they_have_in_their_peers() {
+    let cluster = Cluster::started(3, &[]).await;
+    put(&cluster, 0, "color", "red").await;
+    let backup = save(&cluster, "backup.db");
+    ALL.iter().for_each(|i| cluster.kill9(*i));
+    restore(&cluster, 0, &backup);
+    cluster.start(0).await;
+    cluster.wait_text(0, "/readyz", "ok, but it serves alone").await;
+
+    for command in [&["status", "--ready"][..], &["doctor"]] {
+        let output = bellwether(&[command, &["--endpoint", &cluster.urls().join(",")]].concat());
+        assert!(!output.status.success() && told(&output).contains("serves alone"), "{output:?}");
+    }
+
+    for i in [1, 2] {
+        cluster.wipe(i);
+        cluster.spawn(i);
+    }
+    wait_one_cluster(&cluster, ALL).await;
+    expect_everywhere(&cluster, "color", "red").await;
+    done(&["status", "--ready", "--endpoint", &cluster.urls().join(",")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_node_does_not_stand_beside_a_restored_one_that_was_to_join_it() {
+    let cluster = grown().await;
+    put(&cluster, 0, "color", "red").await;
+    let backup = save(&cluster, "backup.db");
+
+    for has_backup in [true, false] {
+        ALL.iter().for_each(|i| cluster.kill9(*i));
+        restore(&cluster, 1, &backup);
+        cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
+        put(&cluster, 1, "later", "yes").await;
+
+        if has_backup {
+            restore(&cluster, 0, &backup)
+        } else {
+            cluster.wipe(0)
+        }
+        cluster.start_with(0, &cluster.env_alone(0)).await;
+        if !has_backup {
+            wait_unready(&cluster, 0, "node-2").await;
+            cluster.kill9(0);
+            cluster.start_with(0, &cluster.env_to_join(0, 1)).await;
+        }
+        wait_one_cluster(&cluster, &[0, 1]).await;
+        cluster.ask_until(0, Request::get("/key/later?consistency=linearizable"), 200).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_first_node_with_another_name_does_not_serve() {
+    let cluster = grown().await;
+    put(&cluster, 0, "name", "Alice").await;
+    cluster.kill9(0);
+    cluster.wipe(0);
+    let mut renamed = cluster.env_alone(0);
+    renamed.push(("NODE_ID".to_owned(), "new-container".to_owned()));
+    cluster.start_with(0, &renamed).await;
+
+    wait_unready(&cluster, 0, "node-2").await;
+    put(&cluster, 1, "name", "Bob").await;
+    cluster.put(0, "/key/name", "1").await.expect(503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_address_and_name_of_a_dead_member_stop_no_separate_cluster() {
+    let (old, new) = (Cluster::started(3, &[]).await, Cluster::new(3, &[]));
+    put(&old, 0, "owner", "old").await;
+    old.kill9(2);
+    new.start_alone(0).await;
+    new.start_with(1, &new.env_to_join(1, 0)).await;
+    put(&new, 0, "owner", "new").await;
+
+    // It joins the new cluster before the old one can claim it.
+    [0, 1].into_iter().for_each(|i| old.pause(i));
+    let mut env = new.env_to_join(2, 0);
+    env.push(("PORT".to_owned(), old.port(2).to_string()));
+    new.spawn_with(2, &env);
+    new.wait_status(0, |status| status["members"].as_array().is_some_and(|all| all.len() == 3)).await;
+    old.ask_until(2, Request::get("/key/owner?consistency=linearizable"), 200).await;
+    [0, 1].into_iter().for_each(|i| old.resume(i));
+
+    eventually(PATIENCE, || async {
+        let output = told(&bellwether(&["doctor", "--endpoint", &old.url(0)]));
+        let is_named = output.contains("bellwether member remove") && !output.contains(" resolve ");
+        if is_named { Ok(()) } else { Err(output) }
+    })
+    .await;
+    put(&old, 0, "still", "here").await;
+    put(&old, 2, "still", "here").await;
+    old.get(2, "/key/owner").await.expect_json(200, json!({"value": "new"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_opposite_choices_only_the_first_counts() {
+    let cluster = Cluster::started(2, &[]).await;
+    let mut backups = Vec::new();
+    for color in ["red", "green"] {
+        put(&cluster, 0, "color", color).await;
+        backups.push(save(&cluster, color));
+    }
+    [0, 1].into_iter().for_each(|i| restore(&cluster, i, &backups[i]));
+    [0, 1].into_iter().for_each(|i| cluster.spawn(i));
+    wait_choice(&cluster, "node-1", 2).await;
+    for i in [0, 1] {
+        cluster.wait_text(i, "/metrics", "bellwether_conflict_keys{").await;
+    }
+
+    cluster.post(1, "/v1/resolve?keep=node-1", "").await.expect(200);
+    cluster.post(0, "/v1/resolve?keep=node-2", "").await.expect(400);
+    wait_one_cluster(&cluster, &[0, 1]).await;
+    cluster.get(1, "/key/color?consistency=linearizable").await.expect_json(200, json!({"value": "red"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clients_refuse_the_endpoints_of_two_clusters() {
     let (one, other) = (Cluster::started(1, &[]).await, Cluster::started(1, &[]).await);
     let both = format!("{},{}", one.url(0), other.url(0));
@@ -239,12 +358,17 @@ async fn a_client_stays_with_its_cluster_until_that_is_replaced() {
     write().await.expect("written");
     cluster.wait_equal_hashes().await;
 
-    // Under another name, the node is no member of the cluster that calls it.
-    cluster.kill9(0);
+    // With another name and a past of its own, the node ignores the cluster that calls it.
+    ALL.iter().for_each(|i| cluster.kill9(*i));
     cluster.wipe(0);
     let mut stranger = cluster.env_alone(0);
     stranger.push(("NODE_ID".to_owned(), "stranger".to_owned()));
     cluster.start_with(0, &stranger).await;
+    put(&cluster, 0, "own", "1").await;
+    cluster.stop(0).await;
+    cluster.start_with(0, &stranger).await;
+    [1, 2].into_iter().for_each(|i| cluster.spawn(i));
+    put(&cluster, 1, "back", "1").await;
     cluster.wait_text(0, "/readyz", "ok").await;
     assert!(read().await.expect("read").is_some());
     write().await.expect("written");

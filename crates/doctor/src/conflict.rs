@@ -39,6 +39,8 @@ pub struct Side {
     pub is_unrelated: bool,
     pub is_rolled_back: bool,
     pub is_restored: bool,
+    /// Its nodes run a version that neither gives way nor follows a choice.
+    pub is_older_version: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -48,6 +50,7 @@ pub struct SideNode {
     /// The URL for clients.
     pub url: String,
     pub peer_url: String,
+    pub is_replica: bool,
 }
 
 impl Conflict {
@@ -80,16 +83,33 @@ impl Conflict {
         })
     }
 
-    /// The side of the node with this name.
-    pub fn side_of(&self, node: &str) -> Result<&Side, String> {
-        let mut sides = self.sides.iter().filter(|side| side.has(node));
-        match (sides.next(), sides.next()) {
-            (Some(side), None) => Ok(side),
-            (Some(_), Some(_)) => {
-                Err(format!("two sides have a node called {node}: name another of their nodes"))
-            }
+    /// The side and the name of a node that is given as [`Conflict::selector`] writes it.
+    pub fn find<'a>(&self, node: &'a str) -> Result<(&Side, &'a str), String> {
+        let name_in = |side: &Side| {
+            let name = node.strip_suffix(&format!("@{}", side.cluster_id)).unwrap_or(node);
+            side.has(name).then_some(name)
+        };
+        let mut found = self.sides.iter().filter_map(|side| Some((side, name_in(side)?)));
+        match (found.next(), found.next()) {
+            (Some(only), None) => Ok(only),
+            (Some((one, name)), Some((other, _))) => Err(format!(
+                "two sides have a node called {name}: write {name}@{} or {name}@{}",
+                one.cluster_id, other.cluster_id
+            )),
             (None, _) => Err(format!("{node} is not part of the conflict: {self}")),
         }
+    }
+
+    /// Names a side from another node's report for the node that reports this conflict, which may know only a part of it.
+    pub fn translate(&self, side: &Side) -> Option<String> {
+        let same = self.sides.iter().filter(|own| own.cluster_id == side.cluster_id && !own.is_silent);
+        let mut nodes = same.flat_map(|own| own.nodes.iter().map(move |node| (own, &node.node_id)));
+        nodes.find(|(_, name)| side.has(name)).map(|(own, name)| self.selector(own, name))
+    }
+
+    /// The name of a node of this side, with its cluster's id if another side has the same name.
+    pub fn selector(&self, side: &Side, name: &str) -> String {
+        if self.find(name).is_ok() { name.to_owned() } else { format!("{name}@{}", side.cluster_id) }
     }
 }
 
@@ -113,6 +133,8 @@ impl Side {
                 .then(|| format!("{}, revision {}", words::count(self.keys, "key"), self.revision)),
             time.map(|time| format!("newest write at {}", time.format("%Y-%m-%d %H:%M:%S UTC"))),
             self.is_restored.then(|| "restored from a backup".to_owned()),
+            (self.is_restored && time.is_none()).then(|| "no write since".to_owned()),
+            self.is_older_version.then(|| "an older version".to_owned()),
             self.is_rolled_back.then(|| "rolled back".to_owned()),
             self.is_serving.then(|| "serving".to_owned()),
             self.is_silent.then(|| "not answering".to_owned()),

@@ -46,6 +46,8 @@ pub struct Facts {
     pub in_alarm: bool,
     /// Nodes that are configured as one cluster with this node have another history.
     pub conflict: Option<Conflict>,
+    /// The addresses in `PEERS`, if the node was restored and none of them has joined it yet.
+    pub absent_peers: Vec<String>,
     /// Variables of this node's environment that look like settings, but lack the prefix and have no effect.
     pub ignored_variables: Vec<String>,
     /// This node has replaced a damaged table, and its directory still has that file.

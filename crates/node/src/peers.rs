@@ -176,7 +176,7 @@ impl PeerService {
         header: Option<&pb::Header>,
     ) -> Result<(Admitted, BootRecord), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
-        self.note_if_stranger(sender, header);
+        self.note_if_stranger(sender, header, false);
         let Some(running) = self.running.get() else {
             let is_member = self.local.identity.lock().begun().is_some();
             return Err(refusal(
@@ -212,13 +212,13 @@ impl PeerService {
     }
 
     /// A call from another cluster, or from a member that this node does not know, is evidence for the guard.
-    fn note_if_stranger(&self, sender: &Sender, header: &pb::Header) {
+    fn note_if_stranger(&self, sender: &Sender, header: &pb::Header, is_in_its_settings: bool) {
         let consensus = self.running.get().map(|running| &running.consensus);
         let is_member = consensus.is_some_and(|it| {
             it.options().cluster.0 == header.cluster && it.peer(MemberId(header.from)).is_some()
         });
         if !is_member {
-            self.guard.note_stranger(header, sender.ip);
+            self.guard.note_stranger(header, sender.ip, is_in_its_settings);
         }
     }
 }
@@ -296,10 +296,13 @@ async fn read_index(admitted: &Admitted, question: pb::ReadIndexRequest) -> pb::
 
 impl Peer for PeerService {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Reply<pb::HelloReply> {
-        if let Some(header) = &request.get_ref().header {
-            self.note_if_stranger(&Sender::of(&request), header);
+        let (sender, message) = (Sender::of(&request), request.into_inner());
+        if let Some(header) = &message.header {
+            self.note_if_stranger(&sender, header, message.is_in_settings);
         }
-        Ok(Response::new(self.guard.hello_reply(self.running.get().map(|running| &running.consensus))))
+        let reply = self.guard.answer(self.running.get().map(|running| &running.consensus), &message).await;
+        let is_leaving = || refusal(RefusalKind::NotReady, "it is leaving its cluster".to_owned());
+        reply.map(Response::new).ok_or_else(is_leaving)
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Reply<pb::JoinReply> {

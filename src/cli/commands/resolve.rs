@@ -6,7 +6,7 @@
 use std::io::{self, IsTerminal};
 
 use bellwether_client::{Client, encode_key};
-use bellwether_doctor::{Conflict, Facts, Side};
+use bellwether_doctor::{Conflict, Facts, Side, SideNode};
 use futures::future::join_all;
 use http::Method;
 
@@ -27,7 +27,7 @@ Nothing is deleted, and nothing happens unless the nodes report a conflict.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
 pub struct Resolve {
-    /// The name of a node whose data the cluster continues with
+    /// The name of a node whose data the cluster continues with, as `bellwether doctor` prints it
     #[arg(long, value_name = "NODE")]
     keep: String,
 
@@ -48,10 +48,12 @@ struct Node {
 impl Resolve {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let nodes = endpoints::run(Call::Read, ask_all(&client))?;
+        let (nodes, failures) = endpoints::run(Call::Read, ask_all(&client))?;
         let conflict = self.conflict(&nodes)?;
-        let kept = conflict.side_of(&self.keep).map_err(|why| Failure::usage(cell(&why)))?;
-        let order = self.plan(&nodes, conflict, kept)?;
+        let (kept, name) = conflict.find(&self.keep).map_err(|why| Failure::usage(cell(&why)))?;
+        let order = plan(&nodes, conflict, kept, name).inspect_err(|_| {
+            failures.iter().for_each(|(url, why)| output::note(cell(&format!("{url}: {why}"))));
+        })?;
 
         for side in &conflict.sides {
             let fate = match (side == kept, side.is_silent) {
@@ -63,21 +65,20 @@ impl Resolve {
         }
         if !kept.has_quorum {
             output::line(cell(&format!(
-                "{} starts a new cluster with its data. Writes that only members which are down have are lost",
-                self.keep
+                "{name} starts a new cluster with its data, as a voter. Writes that only members which are down have are lost"
             )))?;
         }
         if !self.yes && io::stdin().is_terminal() && !endpoints::run(Call::Read, input::agrees("Continue?"))?
         {
             return Err(Failure::error("nothing was changed"));
         }
-        endpoints::run(Call::Write, self.tell(&order, !kept.has_quorum))
+        endpoints::run(Call::Write, self.tell(&order, kept))
     }
 
     /// The conflict as the node that sees most of it reports it.
     fn conflict<'a>(&self, nodes: &'a [Node]) -> Result<&'a Conflict, Failure> {
         let size = |conflict: &&Conflict| {
-            (conflict.sides.iter().any(|side| side.has(&self.keep) && !side.is_silent), conflict.answering())
+            (conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent), conflict.answering())
         };
         let conflict = nodes.iter().filter_map(|node| node.facts.conflict.as_ref()).max_by_key(size);
         conflict.ok_or_else(|| {
@@ -86,71 +87,28 @@ impl Resolve {
         })
     }
 
-    /// The nodes to tell. Those that give up their data come first, so that the kept ones have no rival left.
-    fn plan<'a>(
-        &self,
-        nodes: &'a [Node],
-        conflict: &Conflict,
-        kept: &Side,
-    ) -> Result<Vec<&'a Node>, Failure> {
-        if kept.is_silent {
-            return Err(Failure::error(format!("{} does not answer the other nodes", self.keep))
-                .hint("start it first"));
-        }
-        if let Some(side) = conflict.sides.iter().find(|side| side.is_unrelated && *side != kept) {
-            return Err(Failure::error(cell(&format!(
-                "the cluster of {} does not name the other nodes",
-                side.names()
-            )))
-            .hint("remove its URL from their PEERS or BELLWETHER_JOIN instead"));
-        }
-
-        let mut sides: Vec<&Side> = conflict.sides.iter().filter(|side| !side.is_silent).collect();
-        sides.sort_by_key(|side| *side == kept);
-        let mut order = Vec::new();
-        let mut missing = Vec::new();
-        for side in sides {
-            for listed in &side.nodes {
-                let is_listed = |node: &&Node| {
-                    let cluster = node.facts.cluster_id.as_ref();
-                    node.facts.node_id == listed.node_id && cluster.is_none_or(|id| *id == side.cluster_id)
-                };
-                match nodes.iter().find(is_listed) {
-                    // A cluster that serves needs no word.
-                    _ if side == kept && side.is_serving => {}
-                    Some(node) => order.push(node),
-                    None => missing.push(listed),
-                }
-            }
-        }
-        if missing.is_empty() {
-            return Ok(order);
-        }
-        let names: Vec<&str> = missing.iter().map(|node| node.node_id.as_str()).collect();
-        let urls: Vec<&str> = missing.iter().map(|node| node.url.as_str()).collect();
-        Err(Failure::error(cell(&format!(
-            "no endpoint has answered for {}, so nothing was changed",
-            names.join(", ")
-        )))
-        .hint(cell(&format!(
-            "add {} to --endpoint, and log in as root if authentication is on there",
-            urls.join(",")
-        ))))
-    }
-
-    async fn tell(&self, nodes: &[&Node], recovers: bool) -> Result<(), Failure> {
-        let keep = encode_key(&self.keep).map_err(Failure::usage)?;
-        let path = format!("/v1/resolve?keep={keep}&recover={recovers}");
-        for node in nodes {
+    async fn tell(&self, nodes: &[&Node], kept: &Side) -> Result<(), Failure> {
+        let recovers = !kept.has_quorum;
+        let mut failure = None;
+        for (place, node) in nodes.iter().enumerate() {
             let name = cell(&node.facts.node_id);
-            let reply = node.client.call(&path, String::new()).await.map_err(|error| {
-                output::note(format_args!(
-                    "{name} has not followed. Run `bellwether doctor` before you try again"
-                ));
-                Failure::from(error)
-            })?;
+            let known = node.facts.conflict.as_ref().filter(|_| !recovers).and_then(|it| it.translate(kept));
+            let keep = encode_key(known.as_ref().unwrap_or(&self.keep)).map_err(Failure::usage)?;
+            let path = format!("/v1/resolve?keep={keep}&recover={recovers}");
+            let reply = match node.client.call(&path, String::new()).await {
+                Ok(reply) => reply,
+                // Nobody must give up its data for a cluster that has not started.
+                Err(error) if recovers && place == 0 => return Err(error.into()),
+                // It may not know the kept node yet, but it meets that cluster when the others have joined.
+                Err(error) => {
+                    output::note(cell(&format!("{name} has not followed: {error}")));
+                    failure =
+                        Some(Failure::from(error).hint("run this command again, or `bellwether doctor`"));
+                    continue;
+                }
+            };
             let reply: serde_json::Value = serde_json::from_slice(&reply).map_err(Failure::error)?;
-            let step = match (reply["setsAside"] == true, node.facts.node_id == self.keep) {
+            let step = match (reply["setsAside"] == true, recovers && place == 0) {
                 (false, _) => "continues",
                 (true, true) => "starts a new cluster",
                 (true, false) => "sets its data aside, and joins",
@@ -158,24 +116,81 @@ impl Resolve {
             output::done(format_args!("{name} {step}"))?;
         }
         output::note("`bellwether status --watch` shows when all nodes are ready");
-        Ok(())
+        failure.map_or(Ok(()), Err)
     }
 }
 
-/// Fails only if no endpoint answers.
-async fn ask_all(client: &Client) -> Result<Vec<Node>, Failure> {
+/// The nodes to tell. The one that is kept comes first. So whenever the command is interrupted, a cluster with its data
+/// exists, and the remaining nodes are still in conflict with it.
+fn plan<'a>(
+    nodes: &'a [Node],
+    conflict: &Conflict,
+    kept: &Side,
+    name: &str,
+) -> Result<Vec<&'a Node>, Failure> {
+    if kept.is_silent {
+        return Err(
+            Failure::error(cell(&format!("{name} does not answer the other nodes"))).hint("start it first")
+        );
+    }
+    if let Some(side) = conflict.sides.iter().find(|side| side.is_unrelated && *side != kept) {
+        return Err(Failure::error(cell(&format!(
+            "the cluster of {} would ignore this choice",
+            side.names()
+        )))
+        .hint("`bellwether doctor` says what to do instead"));
+    }
+
+    // A cluster that serves needs no word.
+    let sides = conflict.sides.iter().filter(|side| !side.is_silent && !(*side == kept && side.is_serving));
+    let mut listed: Vec<(&Side, &SideNode)> =
+        sides.flat_map(|side| side.nodes.iter().map(move |node| (side, node))).collect();
+    listed.sort_by_key(|(side, node)| (*side != kept, node.node_id != name));
+
+    let mut order = Vec::new();
+    let mut missing = Vec::new();
+    for (side, listed) in listed {
+        let is_listed = |node: &&Node| {
+            let cluster = node.facts.cluster_id.as_ref();
+            node.facts.node_id == listed.node_id && cluster.is_none_or(|id| *id == side.cluster_id)
+        };
+        match nodes.iter().find(is_listed) {
+            Some(node) => order.push(node),
+            None => missing.push(listed),
+        }
+    }
+    if missing.is_empty() {
+        return Ok(order);
+    }
+
+    let names: Vec<&str> = missing.iter().map(|node| node.node_id.as_str()).collect();
+    let urls: Vec<&str> = missing.iter().map(|node| node.url.as_str()).collect();
+    let problem = format!("no endpoint has answered for {}, so nothing was changed", names.join(", "));
+    Err(Failure::error(cell(&problem)).hint(cell(&format!(
+        "--endpoint must have {}, and the login must be root's there. If you lack that password, stop the node, move its DATA_DIR aside, and start it again",
+        urls.join(",")
+    ))))
+}
+
+/// Returns the nodes that answer, and the failure of each other endpoint. Fails only if none answers.
+async fn ask_all(client: &Client) -> Result<(Vec<Node>, Vec<(String, Failure)>), Failure> {
     let ask = async |url: &String| -> Result<Node, Failure> {
         let client = client.of([url])?;
         let facts = client.request(Method::GET, "/v1/facts", String::new()).await?;
         Ok(Node { client, facts: serde_json::from_slice(&facts).map_err(Failure::error)? })
     };
+    let urls = client.endpoints();
     let mut nodes = Vec::new();
-    let mut failure = None;
-    for answer in join_all(client.endpoints().iter().map(ask)).await {
+    let mut failures = Vec::new();
+    for (url, answer) in urls.iter().zip(join_all(urls.iter().map(ask)).await) {
         match answer {
             Ok(node) => nodes.push(node),
-            Err(error) => failure = failure.or(Some(error)),
+            Err(failure) => failures.push((url.clone(), failure)),
         }
     }
-    failure.filter(|_| nodes.is_empty()).map_or(Ok(nodes), Err)
+    if nodes.is_empty() && !failures.is_empty() {
+        Err(failures.swap_remove(0).1)
+    } else {
+        Ok((nodes, failures))
+    }
 }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
-use bellwether_base::advice::CHOOSE_A_HISTORY;
+use bellwether_base::advice::{AWAIT_PEERS, CHOOSE_A_HISTORY};
 use bellwether_doctor::{Cause, Survey, diagnose};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -108,6 +108,9 @@ impl Status {
         if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
             return Err(Failure::error(format!("{} is not ready", row.status.node_id)));
         }
+        if let Some(row) = rows.iter().find(|row| self.ready && row.awaits_peers()) {
+            return Err(Failure::error(format!("{} is ready, but {AWAIT_PEERS}", row.status.node_id)));
+        }
         if rows.iter().any(|row| row.status.leads() || row.status.leader_id.is_some()) {
             return Ok(());
         }
@@ -128,7 +131,7 @@ impl Health {
             )));
         }
         for finding in &findings {
-            output::note(paragraph(finding).trim_end());
+            output::note(anstream::adapter::strip_str(paragraph(finding).trim_end()));
         }
     }
 }
@@ -264,6 +267,10 @@ impl Row {
     /// Whether the node refuses clients because of a conflict.
     fn is_held(&self) -> bool {
         self.ready.as_ref().is_err_and(|why| why.contains(CHOOSE_A_HISTORY))
+    }
+
+    fn awaits_peers(&self) -> bool {
+        self.ready.as_ref().is_ok_and(|words| words.contains(AWAIT_PEERS))
     }
 
     /// The number of log entries that the node knows to be committed and has not applied yet.

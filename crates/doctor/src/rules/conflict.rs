@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::Cluster;
-use crate::conflict::{Conflict, Side};
+use crate::conflict::{Conflict, Side, SideNode};
+use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
@@ -30,7 +31,10 @@ pub fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
 }
 
 pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
-    let Some(conflict) = reported(cluster) else { return findings.extend(mixed_endpoints(cluster)) };
+    let Some(conflict) = reported(cluster) else {
+        findings.extend(mixed_endpoints(cluster));
+        return findings.extend(cluster.nodes.iter().filter_map(|facts| restored_alone(cluster, facts)));
+    };
 
     let is_involved = |node: &String| conflict.sides.iter().any(|side| side.has(node) && !side.is_silent);
     let is_effect = |finding: &Finding| {
@@ -50,14 +54,10 @@ fn overview(cluster: &Cluster<'_>, conflict: &Conflict) -> Finding {
     let is_stale_setting =
         unrelated.is_some() && conflict.sides.iter().all(|it| it.is_serving || it.is_unrelated);
 
-    let advice = match unrelated {
-        Some(side) => format!(
-            "If {} is not meant to be a member, remove its URL from PEERS or BELLWETHER_JOIN, or remove the member that had this address.",
-            side.names()
-        ),
-        None if conflict.is_fork() => "Start any member that is down, because it may have the newest data. If the conflict remains, choose one history below. The data of the other nodes is set aside, not deleted.".to_owned(),
-        None => "Choose one cluster below. The data of the other nodes is set aside, not deleted. If the clusters are meant to be separate, correct their PEERS instead.".to_owned(),
-    };
+    // With the endpoints of all sides, `status` would refuse them.
+    let mut answering = conflict.sides.iter().filter(|side| !side.is_silent);
+    let shown = answering.clone().find(|side| side.is_serving).or_else(|| answering.next());
+    let urls = shown.map(|side| client_urls(cluster, side)).unwrap_or_default();
     let (initial, rest) = conflict.cause().split_at(1);
     Finding {
         severity: if is_stale_setting { Severity::Warning } else { Severity::Serious },
@@ -65,14 +65,43 @@ fn overview(cluster: &Cluster<'_>, conflict: &Conflict) -> Finding {
         nodes,
         title: format!("{}{rest}.", initial.to_uppercase()),
         evidence: format!("{conflict}."),
-        advice,
-        command: cluster.command("status"),
+        advice: advice(conflict),
+        command: cluster.command_at("status", &urls),
+    }
+}
+
+fn advice(conflict: &Conflict) -> String {
+    const ASIDE: &str = "The data of the other nodes is set aside, not deleted.";
+    let names_of = |has: fn(&Side) -> bool| conflict.sides.iter().find(|side| has(side)).map(Side::names);
+
+    if let Some(names) = names_of(|side| side.is_older_version) {
+        return format!(
+            "The version of {names} cannot give way. To keep the data of the other nodes, stop {names}, or upgrade and restart."
+        );
+    }
+    if let Some(names) = names_of(|side| side.is_unrelated) {
+        return format!(
+            "The other nodes have the address of {names}, but not the other way round. If the clusters are meant to be separate, take that address out of PEERS or BELLWETHER_JOIN, or run `bellwether member remove` for the member that had it. If they are meant to be one, put the other nodes into BELLWETHER_JOIN of {names} and restart, and you can choose."
+        );
+    }
+    if let Some(names) = names_of(|side| side.is_silent) {
+        return format!(
+            "Start {names} first, which may have the newest data. Choose below only if that is gone for good."
+        );
+    }
+    match conflict.is_fork() {
+        true => format!(
+            "Start any member that is down, because it may have the newest data. If the conflict remains, choose one history below. {ASIDE}"
+        ),
+        false => format!(
+            "Choose one cluster below. {ASIDE} If the clusters are meant to be separate, correct their PEERS instead, or run `bellwether member remove` for a member whose address the other cluster now has."
+        ),
     }
 }
 
 fn choice(cluster: &Cluster<'_>, conflict: &Conflict, kept: &Side) -> Option<Finding> {
-    let newest = &kept.nodes.first()?.node_id;
-    let others = conflict.sides.iter().filter(|side| *side != kept && !side.is_silent);
+    let SideNode { node_id: newest, is_replica, .. } = kept.nodes.first()?;
+    let others = conflict.sides.iter().filter(|side| *side != kept);
     let others: Vec<String> = others.map(Side::names).collect();
 
     let start = match kept.has_quorum {
@@ -81,28 +110,46 @@ fn choice(cluster: &Cluster<'_>, conflict: &Conflict, kept: &Side) -> Option<Fin
             "They have no quorum, so {newest} starts a new cluster with its data, which the others join."
         ),
     };
+    let promotion =
+        (*is_replica && !kept.has_quorum).then(|| format!("So the read replica {newest} becomes a voter."));
     let rest = (!others.is_empty())
         .then(|| format!("The writes that only {} had are no longer served.", words::list(&others)));
-    let answering = conflict.sides.iter().filter(|side| !side.is_silent).flat_map(|side| &side.nodes);
-    let urls = answering.map(|node| client_url(cluster, &node.node_id).unwrap_or(&node.url));
-    let urls: Vec<&str> = urls.map(String::as_str).collect();
+    let answering = conflict.sides.iter().filter(|side| !side.is_silent);
+    let urls: Vec<&str> = answering.flat_map(|side| client_urls(cluster, side)).collect();
+    let keep = conflict.selector(kept, newest);
     Some(Finding {
         severity: Severity::Serious,
         cause: Cause::Conflict,
         nodes: Vec::new(),
         title: format!("Choice: keep the data of {}.", kept.names()),
-        evidence: format!("It has {}.", kept.summary()),
-        advice: words::sentences([Some(start), rest]),
-        command: cluster.command_at(&format!("resolve --keep {}", words::quoted(newest)), &urls),
+        evidence: format!("Its state: {}.", kept.summary()),
+        advice: words::sentences([Some(start), promotion, rest]),
+        command: cluster.command_at(&format!("resolve --keep {}", words::quoted(&keep)), &urls),
     })
 }
 
-/// A node's URL as another node has reached it. Without `ADVERTISE_URL`, its own is only a guess.
-fn client_url<'a>(cluster: &Cluster<'a>, name: &str) -> Option<&'a String> {
-    let others = cluster.survey.facts.iter().filter(|facts| facts.node_id != name);
-    let sides = others.filter_map(|facts| facts.conflict.as_ref()?.side_of(name).ok());
-    let mut nodes = sides.filter(|side| !side.is_silent).flat_map(|side| &side.nodes);
-    nodes.find(|node| node.node_id == name).map(|node| &node.url)
+/// The URLs of a side, as other nodes have reached them. Without `ADVERTISE_URL`, a node's own is only a guess.
+fn client_urls<'a>(cluster: &Cluster<'a>, side: &'a Side) -> Vec<&'a str> {
+    let seen_by_another = |name: &String| {
+        let others = cluster.survey.facts.iter().filter(|facts| facts.node_id != *name);
+        let sides = others.filter_map(|facts| facts.conflict.as_ref()).flat_map(|conflict| &conflict.sides);
+        let same = sides.filter(|it| it.cluster_id == side.cluster_id && !it.is_silent);
+        same.flat_map(|it| &it.nodes).find(|node| node.node_id == *name)
+    };
+    side.nodes.iter().map(|node| seen_by_another(&node.node_id).unwrap_or(node).url.as_str()).collect()
+}
+
+/// A restored node is a whole cluster until its peers join it, so no member is missing.
+fn restored_alone(cluster: &Cluster<'_>, facts: &Facts) -> Option<Finding> {
+    (!facts.absent_peers.is_empty()).then(|| Finding {
+        severity: Severity::Serious,
+        cause: Cause::MemberDown,
+        nodes: vec![facts.node_id.clone()],
+        title: format!("{} serves alone since its restore.", facts.node_id),
+        evidence: format!("Its PEERS have {}, but no node has joined it.", words::list(&facts.absent_peers)),
+        advice: "Start those nodes with the same backup or an empty directory, and check that they reach each other. If it is meant to be alone, unset PEERS.".to_owned(),
+        command: cluster.command("status --ready"),
+    })
 }
 
 /// Clusters that know nothing of each other, but are among the endpoints of one client.

@@ -66,6 +66,11 @@ impl Session {
         silent.map(|member| member.name.to_string()).collect()
     }
 
+    /// The addresses in `PEERS`, if this node was restored and none of them has joined it yet.
+    pub fn absent_peers(&self) -> Vec<String> {
+        self.node().guard.absent_peers()
+    }
+
     /// The facts that need no permission of their own, like [`Session::status`].
     pub fn measurements(&self) -> Facts {
         let (node, status, stats) = (self.node(), self.status_as_replica(), self.stats());
@@ -93,6 +98,7 @@ impl Session {
             term: status.term,
             not_ready: status.not_ready.clone(),
             conflict: node.guard.conflict(),
+            absent_peers: self.absent_peers(),
             ignored_variables: config.ignored_variables.clone(),
             warning: status.warning.clone(),
             in_alarm: status.in_alarm,

@@ -93,6 +93,10 @@ impl<R: ReadAt> BackupFile<R> {
             hasher.update(&part[..step]);
             at += step as u64;
         }
+        // A restore with a new password must not pass for one without, which would take the password back.
+        if self.root_password.is_some() {
+            hasher.update(b"root");
+        }
         let first = hasher.finish().as_ref().first_chunk().copied().expect("a hash has 32 bytes");
         Ok(u64::from_le_bytes(first).max(1))
     }

@@ -14,6 +14,7 @@ use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::request::params::{EXCLUDE, SERIALIZABLE};
 use crate::request::{Request, media};
+use bellwether_base::advice::AWAIT_PEERS;
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::session::ops::AlarmKind;
 use bellwether_node::{Session, Status};
@@ -37,6 +38,7 @@ pub async fn ready(request: &Request<'_>) -> ApiResult {
     let json = media::accepts(request.headers, "application/json");
     let no_space = session.alarms().iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
     let caveat = no_space.then(|| if session.lacks_room() { NO_ROOM } else { NO_SPACE_ALARM });
+    let caveat = caveat.or_else(|| (!session.absent_peers().is_empty()).then_some(AWAIT_PEERS));
     Ok(ready_reply(&session.status(), caveat, json))
 }
 

@@ -75,6 +75,7 @@ fn side(nodes: &[&Report]) -> Option<Side> {
         node_id: node.name.to_string(),
         url: node.client_url.clone(),
         peer_url: node.url.clone(),
+        is_replica: node.is_replica,
     };
     Some(Side {
         nodes: nodes.iter().map(node).collect(),
@@ -84,6 +85,7 @@ fn side(nodes: &[&Report]) -> Option<Side> {
         newest_write_ms: newest.contents.newest_write_ms,
         has_quorum,
         is_serving: has_quorum && nodes.iter().any(|node| node.stance.state == State::Serving),
+        is_older_version: nodes.iter().any(|node| node.is_older_version()),
         is_restored: nodes.iter().any(|node| node.contents.backup.is_some()),
         ..Side::default()
     })

@@ -17,6 +17,8 @@ use crate::membership::bootstrap::founding::FoundingSet;
 
 /// The time in which a running cluster calls a member whose port has just opened: a redial and a few heartbeats.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// The time in which a running node asks all addresses in its settings at least twice.
+const INVITATION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 pub struct Newcomer {
     pub me: Me,
@@ -103,8 +105,19 @@ fn join(newcomer: &Newcomer, mut candidates: Vec<&Found>) -> Step {
     candidates.sort_by_key(|it| (member_of(it), !it.link.is_in_settings));
     candidates.dedup_by(|later, first| member_of(later) == member_of(first) && !later.link.is_in_settings);
 
-    let me = Me { may_be_new: newcomer.me.may_be_new || newcomer.departure.is_some(), ..newcomer.me.clone() };
-    let step = decide::decide(&me, &answers(candidates.into_iter()));
+    // A restore forgets the members, but two nodes that have each other in their settings are meant to be together.
+    let is_restored = |it: &Found| it.report.as_ref().is_some_and(|report| report.contents.backup.is_some());
+    let awaits_invitation =
+        candidates.iter().any(|it| is_restored(it)) && newcomer.uptime < INVITATION_TIMEOUT;
+    let is_invited = candidates
+        .iter()
+        .any(|it| is_restored(it) && it.link.is_in_its_settings && it.link.called_as.is_none());
+
+    let may_be_new = newcomer.me.may_be_new || newcomer.departure.is_some() || is_invited;
+    let step = decide::decide(&Me { may_be_new, ..newcomer.me.clone() }, &answers(candidates.into_iter()));
+    if matches!(step, Step::Fail(_)) && awaits_invitation {
+        return Step::Wait("starting".to_owned());
+    }
     assert!(!matches!(step, Step::Record { .. } | Step::Begin), "nobody bootstraps beside a cluster");
     step
 }
@@ -125,7 +138,26 @@ fn obstacle(newcomer: &Newcomer, found: &[Found]) -> Option<String> {
         return Some(format!("waiting: {} still belongs to the cluster that this node has left", peer.url));
     }
 
-    // A node with peers asks them anyway, and one that only this machine reaches should start at once.
-    let may_be_called = peers.count() == 0 && newcomer.is_exposed && newcomer.me.recorded.is_none();
-    (may_be_called && newcomer.uptime < CALL_TIMEOUT).then(|| "starting".to_owned())
+    // A node with peers asks them anyway.
+    if peers.count() > 0 || newcomer.me.recorded.is_some() {
+        return None;
+    }
+    // One that only this machine reaches should start at once.
+    let may_be_called = newcomer.is_exposed && newcomer.uptime < CALL_TIMEOUT;
+    found.iter().find_map(expects_another).or_else(|| may_be_called.then(|| "starting".to_owned()))
+}
+
+/// Explains why a cluster with data calls this address, if it does so without knowing this node's name.
+fn expects_another(found: &Found) -> Option<String> {
+    let caller =
+        found.report.as_ref().filter(|it| it.contents.has_data && found.link.is_configured_by(it))?;
+    let (name, url) = (&caller.name, &found.url);
+    Some(match found.link.called_as.and_then(|id| caller.members.get(&id)) {
+        Some(member) => format!(
+            "waiting: the cluster of {name} at {url} has data, and its member {member} had this address. To take its place, start this node with NODE_ID={member}. For a separate cluster, use another port, or run `bellwether member remove {member}` there"
+        ),
+        None => format!(
+            "waiting: {name} at {url} has data, and has this address in its settings. To join it, start this node with --join {url}. For a separate cluster, use another port, or take this address out of PEERS or BELLWETHER_JOIN of {name}"
+        ),
+    })
 }

@@ -7,6 +7,9 @@
 //! - If the copy already works in a quorum, or a quorum was rolled back and only learners know better, the quorum
 //!   continues. It *overrules* the witness, which is left behind with its data.
 //! - Otherwise the copy is fenced off from consensus, until more members answer or an operator chooses.
+//!
+//! Snapshots of running nodes may leave no witness. Then the node with the newest one finds that a quorum lacks entries
+//! which it has applied, and is left behind, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,7 @@ use bellwether_base::proto::data::{Fence, Witness};
 use bellwether_base::types::MemberId;
 
 use super::planted::{Mistake, is_made};
-use super::{Report, State};
+use super::{Overlap, Report, State};
 
 pub enum History {
     /// This node may take part in consensus, although these members take it for a copy.
@@ -47,6 +50,9 @@ pub fn evaluate(
     if members.iter().any(|leader| has_removed(leader, me)) {
         return History::Removed;
     }
+    if let Some(witnesses) = quorum_with_other_history(me, members) {
+        return History::Forked(Fence { is_left_behind: true, witnesses });
+    }
 
     let (overruled, witnesses): (Vec<_>, Vec<_>) =
         witnesses(me, members, fence, refusals).into_iter().partition(|it| is_overruled(it, me, members));
@@ -68,6 +74,28 @@ pub fn evaluate(
         (false, Some(_)) => History::Superseded(first.why.clone()),
         (false, None) => History::Forked(Fence { is_left_behind: false, witnesses }),
     }
+}
+
+/// The members whose logs prove that the cluster continues without entries that this node has applied, or is about to.
+fn quorum_with_other_history(me: &Report, members: &[&Report]) -> Option<Vec<Witness>> {
+    // A member that this node knows to be a copy starts no history while this node objects.
+    let differs = |it: &&Report| it.overlap != Overlap::SameHistory && objection(me, it).is_none();
+    let others: Vec<&Report> = members.iter().copied().filter(differs).collect();
+    let has_continued = others.iter().any(|it| it.overlap == Overlap::Contradicts && it.leader.is_some());
+
+    // Each quorum has every committed entry, but the voters of a change that is not applied yet may be none.
+    let voters = others.iter().filter(|it| me.voters.contains(&it.member)).count();
+    let may_continue = me.is_membership_committed && voters >= me.majority();
+
+    let is_left_behind = (has_continued || may_continue) && me.leader.is_none();
+    let explain = |it: &&Report| {
+        let why = format!(
+            "{} lacks log entries that {} has applied: the directories of a majority were put back to older ones",
+            it.name, me.name
+        );
+        witness(it, why)
+    };
+    (is_left_behind && !is_made(Mistake::LogsIgnored)).then(|| others.iter().map(explain).collect())
 }
 
 /// The proof that `suspect` runs on an older copy of its directory, if `witness` has one.
@@ -115,7 +143,8 @@ fn witnesses(
 
     for member in members {
         let known = all.get(&member.member.0).map(|it| it.why.clone());
-        if let Some(why) = known.or_else(|| objection(member, me)).or_else(|| has_outgrown(member, me)) {
+        let proof = known.or_else(|| objection(member, me)).or_else(|| has_outgrown(member, me));
+        if let Some(why) = proof.or_else(|| blocks_election(member, me, members)) {
             all.insert(member.member.0, witness(member, why));
         }
     }
@@ -132,6 +161,23 @@ fn has_outgrown(member: &Report, me: &Report) -> Option<String> {
             member.name, me.name
         )
     })
+}
+
+/// Two voters with different histories must not elect each other. While neither has a quorum, the one that has
+/// applied less stays out.
+fn blocks_election(member: &Report, me: &Report, members: &[&Report]) -> Option<String> {
+    let is_ahead = (member.contents.applied, member.member) > (me.contents.applied, me.member);
+    let is_sound = |it: &&&Report| it.is_voter() && !it.is_fenced() && objection(me, it).is_none();
+    let allies = members.iter().filter(is_sound).filter(|it| it.overlap != Overlap::Contradicts).count();
+    let is_blocked = member.overlap == Overlap::Contradicts && member.is_voter() && is_ahead;
+    (is_blocked && me.leader.is_none() && allies + 1 < me.majority() && !is_made(Mistake::LogsIgnored)).then(
+        || {
+            format!(
+                "{} has applied other log entries than {}: a directory was put back to an older one",
+                member.name, me.name
+            )
+        },
+    )
 }
 
 fn witness(member: &Report, why: String) -> Witness {

@@ -36,7 +36,7 @@ use bellwether_doctor::Conflict;
 pub use self::empty::{Found, Newcomer};
 use self::forks::History;
 use self::planted::{Mistake, is_made};
-pub use self::report::{Contents, Link, Report, Round, Stance, State};
+pub use self::report::{Contents, Link, Overlap, Report, Round, Stance, State};
 use self::rivals::{Contest, Rivals};
 
 /// The time for which a node that is about to serve waits for another one to notice it and give way. That is longer
@@ -44,6 +44,8 @@ use self::rivals::{Contest, Rivals};
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for which an undecided conflict outlasts the silence of the other side, so that a restart decides nothing.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time after a bootstrap in which every running node that has this node's address calls it, even on a busy machine.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The decisions that a restart must not undo, because the other side may be down then.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -83,11 +85,19 @@ pub struct Arbiter {
     /// The rival for which this node is held without having yielded, and the time at which it last answered.
     undecided: Option<(Yield, Instant)>,
     waiting_since: Option<Instant>,
+    /// The time at which this boot has bootstrapped or joined its cluster.
+    member_since: Option<Instant>,
 }
 
 impl Arbiter {
     pub fn new(record: Record) -> Self {
-        let mut arbiter = Self { stance: Stance::default(), record, undecided: None, waiting_since: None };
+        let mut arbiter = Self {
+            stance: Stance::default(),
+            record,
+            undecided: None,
+            waiting_since: None,
+            member_since: None,
+        };
         arbiter.publish(State::Checking);
         arbiter
     }
@@ -112,8 +122,9 @@ impl Arbiter {
     }
 
     /// A node that has just bootstrapped or joined has compared itself with its peers on the way.
-    pub fn on_new_cluster(&mut self) {
+    pub fn on_new_cluster(&mut self, now: Instant) {
         assert_eq!(self.record, Record::default(), "a new member has no past");
+        self.member_since = Some(now);
         self.publish(State::Serving);
     }
 
@@ -123,7 +134,8 @@ impl Arbiter {
         let peers = round.peers.iter().map(|(peer, _)| peer);
         let members: Vec<&Report> =
             peers.filter(|it| it.cluster == me.cluster && it.member != me.member).collect();
-        let rivals = Rivals::find(me, &members, round);
+        let is_new = self.member_since.is_some_and(|since| now < since + FIRST_CALL_TIMEOUT);
+        let rivals = Rivals::find(me, &members, round, is_new);
         self.stance.rivals = rivals.members();
         (self.stance.side_size, self.stance.side_has_quorum) = rivals.own_count();
 
@@ -205,15 +217,21 @@ impl Arbiter {
     pub fn on_choice(
         &mut self,
         me: &Report,
+        round: &Round,
         conflict: &Conflict,
         keep: &str,
         recovers: bool,
     ) -> Result<Option<Departure>, String> {
-        let kept = conflict.side_of(keep)?;
-        if kept.is_silent {
+        let (kept, keep) = conflict.find(keep)?;
+        let is_own_cluster = kept.cluster_id == me.cluster.to_string();
+
+        // The conflict may be older than an opposite choice. A node that recovers is already restarting.
+        let is_kept =
+            |node: &Report| node.cluster.to_string() == kept.cluster_id && kept.has(node.name.as_str());
+        let is_there = is_kept(me) || round.peers.iter().any(|(peer, _)| is_kept(peer));
+        if kept.is_silent || !(is_there || recovers) {
             return Err(format!("{keep} does not answer this node: start it first"));
         }
-        let is_own_cluster = kept.cluster_id == me.cluster.to_string();
         if is_own_cluster && kept.has(me.name.as_str()) && !recovers {
             if self.record.fence.is_some() {
                 return Err("this node cannot continue in its cluster, because that has forked".to_owned());

@@ -16,6 +16,8 @@ pub enum Mistake {
     AnyWitnessWins,
     /// Only boots are compared, so a copy of a running node passes.
     AppliedIgnored,
+    /// Logs are not compared, so only boots show a rollback.
+    LogsIgnored,
 }
 
 #[cfg(test)]

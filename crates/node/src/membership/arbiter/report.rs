@@ -52,6 +52,16 @@ pub struct Contents {
     pub backup: Option<u64>,
 }
 
+/// The relation of a member's log to the entries that this node has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overlap {
+    /// Or nothing is known.
+    SameHistory,
+    /// It lacks one of them, but may only lag.
+    Lacks,
+    Contradicts,
+}
+
 /// A node that belongs to a cluster.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -62,6 +72,7 @@ pub struct Report {
     pub member: MemberId,
     /// Empty until a new member has received its first data.
     pub members: BTreeMap<MemberId, MemberName>,
+    pub urls: BTreeMap<MemberName, String>,
     pub voters: BTreeSet<MemberId>,
     /// Whether it is a learner until an operator promotes it.
     pub is_replica: bool,
@@ -73,6 +84,7 @@ pub struct Report {
     /// Empty for an older version, which cannot take part in a decision.
     pub boots: BTreeMap<MemberId, BootRecord>,
     pub stance: Stance,
+    pub overlap: Overlap,
 }
 
 impl Report {
@@ -98,7 +110,7 @@ impl Report {
 }
 
 /// The reasons for which this node has asked an address.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     /// It is in `PEERS` or `JOIN`.
     pub is_in_settings: bool,
@@ -106,6 +118,8 @@ pub struct Link {
     pub member: Option<MemberId>,
     /// A node from there has called this node, and took it for this member of its own cluster.
     pub called_as: Option<MemberId>,
+    /// A node from there has called this node, whose address is in its `PEERS` or `JOIN`.
+    pub is_in_its_settings: bool,
 }
 
 impl Link {
@@ -113,7 +127,13 @@ impl Link {
         self.is_in_settings || self.member.is_some()
     }
 
+    /// Whether the settings or the members of the node there have this node's address, under any name.
+    pub fn is_configured_by(&self, node: &Report) -> bool {
+        self.is_in_its_settings || self.called_as.is_some_and(|id| node.members.contains_key(&id))
+    }
+
     pub fn merge(&mut self, other: Link) {
+        self.is_in_its_settings |= other.is_in_its_settings;
         self.is_in_settings |= other.is_in_settings;
         self.member = self.member.or(other.member);
         self.called_as = self.called_as.or(other.called_as);

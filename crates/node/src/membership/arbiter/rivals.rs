@@ -100,7 +100,7 @@ pub struct Rival<'a> {
     pub strength: Strength,
     /// It has said that it counts this node's cluster as its rival.
     is_aware: bool,
-    /// It is aware, or will be, because this node's cluster calls it by its own name.
+    /// It is aware, or will be, because it calls this node by its own name.
     pub is_related: bool,
 }
 
@@ -108,12 +108,9 @@ impl<'a> Rival<'a> {
     fn new(own: &[&Report], found: Vec<(&'a Report, Link)>) -> Self {
         let (nodes, links): (Vec<&Report>, Vec<Link>) = found.into_iter().unzip();
         let is_aware = nodes.iter().any(|node| own.iter().any(|it| node.stance.rivals.contains(&it.member)));
-        let shares_name = nodes.iter().zip(&links).any(|(node, link)| {
-            let expected = link.member.and_then(|id| own[0].members.get(&id));
-            !node.is_older_version() && (expected == Some(&node.name) || calls_by_name(node, link, own[0]))
-        });
+        let is_caller = nodes.iter().zip(&links).any(|(node, link)| calls_by_name(node, link, own[0]));
 
-        let is_related = is_aware || shares_name;
+        let is_related = is_aware || (is_caller && !nodes[0].is_older_version());
         let mut strength = Strength::of(&nodes);
         if !is_related {
             strength.size = nodes.len();
@@ -153,6 +150,27 @@ fn calls_by_name(node: &Report, link: &Link, me: &Report) -> bool {
     link.called_as.is_some_and(|id| node.members.get(&id) == Some(&me.name))
 }
 
+/// Whether two clusters have members of the same names at other addresses. Then they are separate installations, in
+/// which a shared address and name are an accident. A restore may have moved to other machines, though.
+fn are_separate(me: &Report, node: &Report) -> bool {
+    let namesakes = me.urls.iter().filter(|(name, _)| **name != me.name && node.urls.contains_key(*name));
+    let are_equal: Vec<bool> = namesakes.map(|(name, url)| node.urls[name] == *url).collect();
+    me.contents.backup.is_none() && !are_equal.is_empty() && !are_equal.contains(&true)
+}
+
+/// Whether this node stands in for a part of the cluster of `node`, which has its address but not its name.
+///
+/// That address may be outdated, so it stops no node that has been there on its own. `is_new` if this node has only
+/// just bootstrapped, and so could not have been called in time.
+fn is_stand_in(me: &Report, node: &Report, link: &Link, is_new: bool) -> bool {
+    let is_contained = Strength::of(&[me]).is_contained_in(&Strength::of(&[node]));
+    let is_known = me.stance.rivals.contains(&node.member) || me.stance.yields_to == Some(node.cluster);
+    me.members.len() == 1
+        && node.contents.has_data
+        && link.is_configured_by(node)
+        && (is_contained || is_new || is_known)
+}
+
 pub enum Contest {
     /// Against all rivals that answer, of which there may be none.
     Win,
@@ -173,12 +191,13 @@ pub struct Rivals<'a> {
 }
 
 impl<'a> Rivals<'a> {
-    pub fn find(me: &'a Report, members: &[&'a Report], round: &'a Round) -> Self {
+    pub fn find(me: &'a Report, members: &[&'a Report], round: &'a Round, is_new: bool) -> Self {
         let own: Vec<&Report> = [me].into_iter().chain(members.iter().copied()).collect();
         let mut clusters: BTreeMap<ClusterId, Vec<(&Report, Link)>> = BTreeMap::new();
         for (peer, link) in round.peers.iter().filter(|(peer, _)| peer.cluster != me.cluster) {
-            let is_caller = calls_by_name(peer, link, me) && !is_made(Mistake::CallersIgnored);
-            if link.is_configured() || is_caller {
+            let is_caller = calls_by_name(peer, link, me) && !are_separate(me, peer);
+            let is_called = is_caller || is_stand_in(me, peer, link, is_new);
+            if link.is_configured() || (is_called && !is_made(Mistake::CallersIgnored)) {
                 let link = Link { called_as: link.called_as.filter(|_| is_caller), ..*link };
                 clusters.entry(peer.cluster).or_default().push((peer, link));
             }
@@ -213,7 +232,10 @@ impl<'a> Rivals<'a> {
                 && me.contents.applied >= me.contents.last.map_or(0, |last| last.index)
                 && rival.nodes.iter().any(|node| node.stance.state == State::Serving);
             let is_name_free = rival.nodes.iter().all(|node| node.name != me.name);
-            let is_invited = (rival.is_related || may_be_new) && is_name_free;
+            // An address in the rival's settings alone does not prove that this node is meant to be its member.
+            let is_meant = self.strength.backup.is_some()
+                || rival.links.iter().any(|link| link.is_configured() || link.called_as.is_some());
+            let is_invited = (rival.is_related || may_be_new) && is_meant && is_name_free;
             return match is_settled && is_invited {
                 true => Contest::Depart(Departure {
                     urls: rival.nodes.iter().map(|node| node.url.clone()).collect(),

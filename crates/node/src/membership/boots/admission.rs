@@ -36,6 +36,9 @@ impl Registration {
         if boot.run.starts > 1 && boot.ancestors.is_empty() && boot.first_term == 0 {
             tokio::time::sleep(OLDER_VERSION_ENDS).await;
         }
+        if let Some(log_end) = boot.log_end {
+            self.guard.note_start(&self.consensus, log_end);
+        }
         let written = self.learn([(from, boot.clone())]).await;
         written.map_err(|error| Status::internal(error.to_string()))?;
 

@@ -181,7 +181,7 @@ fn follow_begun(me: &Me, answered: &[(&str, &Answer)]) -> Option<Step> {
     }
     let names: Vec<&str> = first.members.iter().map(|(name, _)| name.as_str()).collect();
     Some(Step::Fail(format!(
-        "the cluster at {url} has no member {}; its members are {}. To add this node as a new member, start it with --join {url}",
+        "the cluster at {url} has no member {}; its members are {}. To add this node as a new member, start it with --join {url} instead of PEERS",
         me.name,
         names.join(", ")
     )))

@@ -156,6 +156,8 @@ impl Bootstrap {
         for url in departure.iter().flat_map(|departure| &departure.urls) {
             others.entry(url.clone()).or_default();
         }
+        // A peer may call from an address that is written in another way, so its calls count for every answer of it.
+        let calls = others.clone();
         others.retain(|url, _| !config.peers.contains(url));
         let asking = join_all(others.keys().map(|url| local.ask(url)));
         let (mut hellos, answers) = join(ask_all(local, &config.peers), asking).await;
@@ -165,9 +167,17 @@ impl Bootstrap {
             hellos.push((url.clone(), hello.ok_or(NoAnswer::Silent)));
         }
 
+        let link = |url: &String, hello: Option<&Hello>| {
+            let mut link = Link { is_in_settings: config.peers.contains(url), ..Link::default() };
+            let is_same =
+                |other: &Hello| hello.is_some_and(|it| it.answer.incarnation == other.answer.incarnation);
+            let aliases = heard(&hellos).filter(|(_, other)| is_same(other));
+            aliases.filter_map(|(alias, _)| calls.get(alias)).for_each(|call| link.merge(*call));
+            link
+        };
         let found = hellos.iter().map(|(url, hello)| Found {
             url: url.clone(),
-            link: others.get(url).copied().unwrap_or(Link { is_in_settings: true, ..Link::default() }),
+            link: link(url, hello.as_ref().ok()),
             answer: hello.clone().map(|hello| hello.answer),
             report: hello.as_ref().ok().and_then(|hello| hello.report.clone()),
             kept: hello.as_ref().map(|hello| hello.kept.clone()).unwrap_or_default(),

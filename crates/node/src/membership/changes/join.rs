@@ -53,7 +53,11 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
         }
     }
     let Some(url) = url else { return Ok(Asked::Wait("waiting for the cluster to answer".to_owned())) };
-    let reply = ask_member(local, &url, cluster).await;
+    // The arbiter chooses a cluster that does not list this node only if this node may be new there.
+    let mut listed =
+        heard(hellos).filter(|(_, hello)| begun(hello)).flat_map(|(_, hello)| &hello.answer.begun);
+    let is_listed = listed.any(|begun| begun.members.iter().any(|(name, _)| *name == local.config.name));
+    let reply = ask_member(local, &url, cluster, is_listed).await;
     Ok(match reply {
         Ok(join_reply::Result::Accepted(member)) => {
             tracing::warn!(
@@ -98,14 +102,19 @@ fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> 
     })
 }
 
-async fn ask_member(local: &LocalNode, url: &str, cluster: ClusterId) -> Result<join_reply::Result, String> {
+async fn ask_member(
+    local: &LocalNode,
+    url: &str,
+    cluster: ClusterId,
+    is_listed: bool,
+) -> Result<join_reply::Result, String> {
     let departure = local.identity.lock().departure.clone();
     let request = pb::JoinRequest {
         cluster: cluster.0,
         me: Some(local.introduction()),
         url: local.config.own_url(),
         port: local.config.port.into(),
-        is_new: local.config.may_be_new() || departure.is_some(),
+        is_new: !is_listed || local.config.may_be_new() || departure.is_some(),
         stays_learner: departure.is_some_and(|departure| departure.stays_learner),
         etcd_member: local.identity.lock().etcd.as_ref().map_or(0, |etcd| etcd.member),
     };

@@ -23,8 +23,21 @@ impl SmallFiles {
         Self { workers, turn: Arc::default(), since: Arc::default() }
     }
 
+    /// Another queue on the same workers, whose jobs do not wait for these.
+    pub fn separate(&self) -> Self {
+        Self::new(self.workers.clone())
+    }
+
     /// A job that has begun is finished even if the caller stops waiting: it must itself publish what it has written.
     pub async fn write(&self, job: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        self.run(job).await
+    }
+
+    /// Like [`SmallFiles::write`], for a job with a result.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let turn = self.turn.clone().lock_owned().await;
         let since = self.since.clone();
         *since.lock() = Some(Instant::now());

@@ -169,12 +169,12 @@ impl LocalNode {
 
     /// Asks once. The error is `None` if nothing answers in time, or if the peer is still starting.
     pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
-        self.attempt_as(url, None).await
+        self.attempt_as(url, pb::HelloRequest::default()).await
     }
 
-    /// With a `header`, the peer learns which cluster asks, and for whom it takes the peer.
-    pub async fn attempt_as(&self, url: &str, header: Option<pb::Header>) -> Result<Hello, Option<String>> {
-        let request = pb::HelloRequest { me: Some(self.introduction()), header };
+    /// With a header in the `request`, the peer learns which cluster asks, and for whom it takes the peer.
+    pub async fn attempt_as(&self, url: &str, request: pb::HelloRequest) -> Result<Hello, Option<String>> {
+        let request = pb::HelloRequest { me: Some(self.introduction()), ..request };
         let dialling = self.dial(url);
         let asked = url.to_owned();
         let call = async move {

@@ -61,7 +61,7 @@ impl Conflicts {
     pub fn about(&self, node: &str) -> Option<Conflict> {
         let ended = self.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
         let mut recent = self.present().into_iter().chain(ended.map(|(_, conflict)| conflict));
-        let has_heard = |conflict: &&Conflict| conflict.side_of(node).is_ok_and(|side| !side.is_silent);
+        let has_heard = |conflict: &&Conflict| conflict.find(node).is_ok_and(|(side, _)| !side.is_silent);
         recent.find(has_heard).or(self.present()).cloned()
     }
 }

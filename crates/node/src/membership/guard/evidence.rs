@@ -10,7 +10,7 @@ use bellwether_raft::types::{Aim, decode_member};
 use bellwether_store::{Store, Users};
 use bellwether_wal::Log;
 
-use crate::membership::arbiter::{Contents, Report, Stance, State};
+use crate::membership::arbiter::{Contents, Overlap, Report, Stance, State};
 use crate::membership::boots::BootRecord;
 use crate::membership::discovery::hello::{log_id, log_id_message};
 use crate::membership::invalid;
@@ -41,10 +41,14 @@ pub fn contents(store: &Store, log: &Log, restore: Option<Restore>) -> Contents 
         || !store.leases_by_deadline(None, 1).is_empty();
     let is_unchanged =
         restore.is_some_and(|it| it.revision == stats.revision && it == restore_point(store, it.digest));
+    // The revision at which a restore begins has the time of the restore, which would make old data look new. A
+    // member that has joined does not know that revision, but nothing before it can be read.
+    let is_restore_revision = store.revisions().1 == stats.revision
+        && restore.is_some_and(|it| it.revision == 0 || it.revision == stats.revision);
     Contents {
         keys: stats.keys,
         revision: stats.revision,
-        newest_write_ms: store.time_of(stats.revision),
+        newest_write_ms: store.time_of(stats.revision).filter(|_| !is_restore_revision),
         applied: applied.last.map_or(0, |last| last.index),
         last: log.last_id().max(applied.last),
         has_data,
@@ -102,6 +106,7 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         client_url: if report.client_url.is_empty() { url.to_owned() } else { report.client_url.clone() },
         cluster: ClusterId(reply.cluster),
         member,
+        urls: members.iter().map(|(_, member)| (member.name.clone(), member.url.clone())).collect(),
         members: members.into_iter().map(|(id, member)| (id, member.name)).collect(),
         is_replica: stays_learner && !voters.contains(&member),
         voters,
@@ -111,6 +116,11 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         contents: decode_contents(report),
         boots: boots.collect(),
         stance: decode_stance(report),
+        overlap: match report.overlap() {
+            report::Overlap::SameHistory => Overlap::SameHistory,
+            report::Overlap::Lacks => Overlap::Lacks,
+            report::Overlap::Contradicts => Overlap::Contradicts,
+        },
     })
 }
 

@@ -16,33 +16,55 @@ const MAX_CALLERS: usize = 32;
 
 #[derive(Default)]
 pub struct Inbox {
-    /// The addresses of callers, each with the member that it wanted, and the time of its last call.
-    callers: BTreeMap<String, (MemberId, Instant)>,
+    /// By their addresses.
+    callers: BTreeMap<String, Caller>,
     pub refusals: BTreeMap<MemberId, String>,
+    /// Counts the news after which this node must decide again before it answers a member.
+    pub demands: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Caller {
+    called_at: Instant,
+    /// The member that it wanted.
+    called_as: Option<MemberId>,
+    /// The last call that it made because its settings have this node's address.
+    named_at: Option<Instant>,
+}
+
+impl Caller {
+    fn link(&self) -> Link {
+        let is_in_its_settings = self.named_at.is_some_and(|at| at.elapsed() < CALLER_TIMEOUT);
+        Link { called_as: self.called_as, is_in_its_settings, ..Link::default() }
+    }
 }
 
 impl Inbox {
-    /// Returns whether the caller is new.
-    pub fn note_call(&mut self, url: String, called_as: MemberId) -> bool {
+    /// Returns whether the call says something new.
+    pub fn note_call(&mut self, url: String, called_as: MemberId, is_in_its_settings: bool) -> bool {
         self.forget_quiet();
-        // A hello to an address in `PEERS` names no member, and must not hide a call that does.
-        let known = self.callers.get(&url).map(|(member, _)| *member);
+        let known = self.callers.get(&url).copied();
         if known.is_none() && self.callers.len() >= MAX_CALLERS {
             return false;
         }
-        let member = known.filter(|_| called_as.0 == 0).unwrap_or(called_as);
-        self.callers.insert(url, (member, Instant::now()));
-        known != Some(member)
+
+        // A caller may have several reasons, and each call gives only some of them.
+        let now = Instant::now();
+        let caller = Caller {
+            called_at: now,
+            called_as: Some(called_as).filter(|id| id.0 != 0).or(known.and_then(|it| it.called_as)),
+            named_at: is_in_its_settings.then_some(now).or(known.and_then(|it| it.named_at)),
+        };
+        self.callers.insert(url, caller);
+        known.map(|known| known.link()) != Some(caller.link())
     }
 
     pub fn callers(&mut self) -> Vec<(String, Link)> {
         self.forget_quiet();
-        let link =
-            |member: MemberId| Link { called_as: (member.0 != 0).then_some(member), ..Link::default() };
-        self.callers.iter().map(|(url, (member, _))| (url.clone(), link(*member))).collect()
+        self.callers.iter().map(|(url, caller)| (url.clone(), caller.link())).collect()
     }
 
     fn forget_quiet(&mut self) {
-        self.callers.retain(|_, (_, at)| at.elapsed() < CALLER_TIMEOUT);
+        self.callers.retain(|_, caller| caller.called_at.elapsed() < CALLER_TIMEOUT);
     }
 }

@@ -8,11 +8,12 @@ mod conflicts;
 pub mod evidence;
 mod inbox;
 mod rounds;
+mod samples;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -39,6 +40,7 @@ use super::arbiter::{Action, Arbiter, Decision, Link, Report, State};
 use super::boots::{BootRecord, PeerBoots};
 use super::directory::identity::{Identity, Membership};
 use super::directory::removed;
+use super::directory::small_files::SmallFiles;
 use super::discovery::addresses::SenderPlace;
 use super::discovery::hello::LocalNode;
 use crate::health::{Exit, Gate, Health};
@@ -52,7 +54,10 @@ const LAST_REPLY: Duration = Duration::from_millis(200);
 pub struct Guard {
     local: Arc<LocalNode>,
     log: Log,
+    log_reads: SmallFiles,
     store: Store,
+    /// The identity forgets them when this node leaves its cluster, which a round may outlast.
+    ids: OnceLock<(ClusterId, MemberId)>,
     health: Arc<Health>,
     pub boots: Arc<PeerBoots>,
     /// The index of the last log entry at the start.
@@ -79,7 +84,9 @@ impl Guard {
             inbox: Mutex::default(),
             news: Notify::new(),
             is_cleared: watch::Sender::new(false),
-            local,
+            log_reads: local.small_files.separate(),
+            ids: local.identity.lock().begun().map_or_else(OnceLock::new, OnceLock::from),
+            local: local.clone(),
             log,
             store,
             health,
@@ -87,13 +94,33 @@ impl Guard {
     }
 
     fn ids(&self) -> (ClusterId, MemberId) {
-        self.local.identity.lock().begun().expect("only a member compares itself with its peers")
+        *self.ids.get().expect("only a member compares itself with its peers")
     }
 
     // ---- evidence
 
     /// The reply to another node's hello. `consensus` is `None` while this node takes no part in it.
-    pub fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
+    ///
+    /// A node that is about to set its data aside gives none, because nobody must count on that data.
+    pub async fn answer(
+        &self,
+        consensus: Option<&Consensus>,
+        request: &pb::HelloRequest,
+    ) -> Option<pb::HelloReply> {
+        let cluster = request.header.as_ref().map(|header| ClusterId(header.cluster));
+        let overlap = match &request.sample {
+            Some(sample) if cluster == self.ids.get().map(|ids| ids.0) => self.compare(sample).await,
+            _ => pb::report::Overlap::SameHistory,
+        };
+
+        let mut reply = self.hello_reply(consensus);
+        if let Some(report) = &mut reply.report {
+            report.set_overlap(overlap);
+        }
+        (!self.local.identity.lock().is_departing()).then_some(reply)
+    }
+
+    fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
         let reply = self.local.hello_reply(consensus);
         if !reply.begun {
             return reply;
@@ -131,18 +158,35 @@ impl Guard {
         pb::HelloReply { report: Some(report), membership: stored.or(reply.membership.clone()), ..reply }
     }
 
-    fn own_report(&self, consensus: Option<&Consensus>) -> Report {
-        let report = evidence::decode(&self.local.config.own_url(), &self.hello_reply(consensus));
-        report.expect("a node can read its own report")
+    /// `None` if this node has left its cluster.
+    fn own_report(&self, consensus: Option<&Consensus>) -> Option<Report> {
+        let reply = Some(self.hello_reply(consensus)).filter(|reply| reply.begun)?;
+        let report = evidence::decode(&self.local.config.own_url(), &reply);
+        Some(report.expect("a node can read its own report"))
     }
 
     /// Notes a message from a node that is not a member, as far as this node knows.
-    pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>) {
+    pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>, is_in_its_settings: bool) {
         for url in (SenderPlace { url: header.url.clone(), ip }).urls() {
-            if self.inbox.lock().note_call(url, MemberId(header.to)) {
+            if self.inbox.lock().note_call(url, MemberId(header.to), is_in_its_settings) {
                 self.news.notify_one();
             }
         }
+    }
+
+    /// Notes that a member has started with a log that ends at this index. If it lacks applied entries and no leader
+    /// is there to send them, it may elect one without them, so this node answers no new call until the next decision.
+    pub fn note_start(&self, consensus: &Consensus, log_end: LogIndex) {
+        let applied = self.store.applied().last.map_or(0, |last| last.index);
+        if log_end < applied && consensus.leader().is_none() {
+            self.demand_round(&mut self.inbox.lock());
+        }
+    }
+
+    fn demand_round(&self, inbox: &mut Inbox) {
+        inbox.demands += 1;
+        self.is_cleared.send_replace(false);
+        self.news.notify_one();
     }
 
     pub fn callers(&self) -> Vec<(String, Link)> {
@@ -155,8 +199,7 @@ impl Guard {
         let why = why.strip_suffix(MOVE_ASIDE).map_or(why, |why| why.trim_end_matches(['.', ' ']));
         let mut inbox = self.inbox.lock();
         if inbox.refusals.insert(member, why.to_owned()).is_none() {
-            self.is_cleared.send_replace(false);
-            self.news.notify_one();
+            self.demand_round(&mut inbox);
         }
     }
 
@@ -169,12 +212,23 @@ impl Guard {
     }
 
     pub fn conflict(&self) -> Option<Conflict> {
-        self.conflicts.lock().present().cloned()
+        let is_departing = self.local.identity.lock().is_departing();
+        self.conflicts.lock().present().filter(|_| !is_departing).cloned()
+    }
+
+    /// The addresses in `PEERS`, if this node was restored and none of them has ever joined it.
+    pub fn absent_peers(&self) -> Vec<String> {
+        let is_restored = self.local.identity.lock().restore.is_some_and(|restore| restore.revision > 0);
+        let has_grown = self.store.applied().membership.at.is_some_and(|at| at.index > 0);
+        let config = &self.local.config;
+        if is_restored && !has_grown && !config.joins { config.peers.clone() } else { Vec::new() }
     }
 
     /// Opens both gates for a node that has just bootstrapped or joined its cluster.
     pub fn note_new_cluster(&self) {
-        self.arbiter.lock().on_new_cluster();
+        let ids = self.local.identity.lock().begun().expect("it has a cluster");
+        assert_eq!(*self.ids.get_or_init(|| ids), ids, "a boot has one cluster");
+        self.arbiter.lock().on_new_cluster(Instant::now());
         self.health.set_gate(Gate::Open);
         self.is_cleared.send_replace(true);
     }
@@ -236,19 +290,21 @@ impl Guard {
 
     /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that answered.
     async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, BTreeSet<String>), Exit> {
-        let (mut round, confirmed) = self.round(&self.targets(consensus)).await;
+        let demands = self.inbox.lock().demands;
+        let (mut round, confirmed) = self.round(consensus).await;
         let _deciding = self.deciding.lock().await;
         if self.local.identity.lock().is_departing() {
             tokio::time::sleep(LAST_REPLY).await;
             return Err(Exit::StartAfresh);
         }
 
+        let Some(me) = self.own_report(consensus) else { return Ok((false, confirmed)) };
+
         // The arbiter works on a copy, so that peers see the decision only when it holds.
         round.refusals = self.inbox.lock().refusals.clone();
         let before = self.arbiter.lock().clone();
         let mut arbiter = before.clone();
-        let Decision { action, conflict } =
-            arbiter.on_round(Instant::now(), &self.own_report(consensus), &round);
+        let Decision { action, conflict } = arbiter.on_round(Instant::now(), &me, &round);
         if action != Action::Serve {
             self.health.set_gate(gate_for(&action, conflict.as_ref(), arbiter.stance().state));
         }
@@ -269,7 +325,7 @@ impl Guard {
                     self.health.set_gate(Gate::Open);
                 }
                 let inbox = self.inbox.lock();
-                self.is_cleared.send_replace(inbox.refusals.len() == round.refusals.len());
+                self.is_cleared.send_replace(inbox.demands == demands);
             }
             Action::Wait => {}
             // Its engine has open streams, which only a new start ends for certain.
@@ -320,13 +376,21 @@ impl Guard {
 
     /// Keeps the data of the node `keep`, as [`Arbiter::on_choice`] describes. Returns whether this node departs.
     pub async fn resolve(&self, consensus: Option<&Consensus>, keep: &str, recovers: bool) -> Result<bool> {
+        const NO_CONFLICT: &str = "this node knows of no conflict";
+        if self.conflicts.lock().about(keep).is_none() {
+            return Err(Error::Invalid(NO_CONFLICT.to_owned()));
+        }
+
+        let (round, _) = self.round(consensus).await;
         let _deciding = self.deciding.lock().await;
-        let conflict =
-            self.conflicts.lock().about(keep).filter(|_| self.local.identity.lock().begun().is_some());
-        let conflict = conflict.ok_or_else(|| Error::Invalid("this node knows of no conflict".to_owned()))?;
+        if self.local.identity.lock().is_departing() {
+            return Err(Error::Invalid("this node already sets its data aside".to_owned()));
+        }
+        let known = self.conflicts.lock().about(keep).zip(self.own_report(consensus));
+        let (conflict, me) = known.ok_or_else(|| Error::Invalid(NO_CONFLICT.to_owned()))?;
 
         let mut arbiter = self.arbiter.lock().clone();
-        let departure = arbiter.on_choice(&self.own_report(consensus), &conflict, keep, recovers);
+        let departure = arbiter.on_choice(&me, &round, &conflict, keep, recovers);
         let departure = departure.map_err(Error::Invalid)?;
         let departs = departure.is_some();
         if departs {

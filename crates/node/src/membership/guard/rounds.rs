@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 
-use bellwether_base::proto::peer::Header;
+use bellwether_base::proto::peer::{Header, HelloRequest, LogSample};
 use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
 
@@ -49,13 +49,19 @@ impl Guard {
         let is_in_doubt = |(url, link): &(&String, &Link)| {
             !confirmed.contains(*url) || link.member.is_some_and(|member| is_failing(consensus, member))
         };
-        let asking = targets.iter().filter(is_in_doubt).map(|(url, link)| self.ask(url, *link));
+        let asking = targets.iter().filter(is_in_doubt).map(|(url, link)| self.ask(url, *link, None));
         join_all(asking).await.iter().any(Option::is_some)
     }
 
     /// Also returns the addresses at which members have answered.
-    pub(super) async fn round(&self, targets: &Targets) -> (Round, BTreeSet<String>) {
-        let mut answers = self.ask_all(targets).await;
+    pub(super) async fn round(&self, consensus: Option<&Consensus>) -> (Round, BTreeSet<String>) {
+        let targets = &self.targets(consensus);
+        // Taken before the questions, so a member that lacks its entries has not merely answered earlier.
+        let sample = match consensus.and_then(Consensus::leader) {
+            Some(_) => None,
+            None => Some(self.sample().await),
+        };
+        let mut answers = self.ask_all(targets, sample).await;
 
         // A node that was removed, or was down for long, may not know the leader.
         let (cluster, me) = self.ids();
@@ -64,7 +70,7 @@ impl Guard {
         let leaders = hellos.filter_map(|hello| hello.urls.iter().find(|(id, _)| Some(*id) == hello.leader));
         let unknown = leaders.filter(|(id, url)| *id != me && !targets.contains_key(url));
         let unknown: Targets = unknown.map(|(_, url)| (url.clone(), Link::default())).collect();
-        answers.extend(self.ask_all(&unknown).await);
+        answers.extend(self.ask_all(&unknown, sample).await);
 
         let mut round = Round { may_be_new: self.local.config.may_be_new(), ..Round::default() };
         let mut confirmed = BTreeSet::new();
@@ -89,8 +95,13 @@ impl Guard {
         (round, confirmed)
     }
 
-    async fn ask_all(&self, targets: &Targets) -> Vec<(String, Link, Option<Hello>)> {
-        let ask = async |(url, link): (&String, &Link)| (url.clone(), *link, self.ask(url, *link).await);
+    async fn ask_all(
+        &self,
+        targets: &Targets,
+        sample: Option<LogSample>,
+    ) -> Vec<(String, Link, Option<Hello>)> {
+        let ask =
+            async |(url, link): (&String, &Link)| (url.clone(), *link, self.ask(url, *link, sample).await);
         let mut asking: FuturesUnordered<_> = targets.iter().map(ask).collect();
         let mut answers = Vec::new();
         while let Some(answer) = asking.next().await {
@@ -115,7 +126,7 @@ impl Guard {
             && members + 1 > targets.len() - members
     }
 
-    async fn ask(&self, url: &str, link: Link) -> Option<Hello> {
+    async fn ask(&self, url: &str, link: Link, sample: Option<LogSample>) -> Option<Hello> {
         let (cluster, me) = self.ids();
         let header = Header {
             cluster: cluster.0,
@@ -124,7 +135,9 @@ impl Guard {
             url: self.local.config.own_url(),
             ..Header::default()
         };
-        self.local.attempt_as(url, Some(header)).await.ok()
+        let request =
+            HelloRequest { me: None, header: Some(header), is_in_settings: link.is_in_settings, sample };
+        self.local.attempt_as(url, request).await.ok()
     }
 }
 

@@ -28,6 +28,8 @@ enum Snapshot {
     Staggered,
     /// Of running nodes, which have not restarted since.
     Live,
+    /// Of one running node after the other, none of which had written down how far the others were.
+    Sequential,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +47,7 @@ enum Act {
     ScaleDown(&'static [usize]),
 }
 
-const ACTS: [Act; 27] = [
+const ACTS: [Act; 28] = [
     Act::Switch(&[0]),
     Act::Switch(&[2]),
     Act::Switch(&[LEARNER]),
@@ -67,6 +69,7 @@ const ACTS: [Act; 27] = [
     Act::RollBack(Snapshot::Live, &[0]),
     Act::RollBack(Snapshot::Live, &[1]),
     Act::RollBack(Snapshot::Live, VOTERS),
+    Act::RollBack(Snapshot::Sequential, &[0, 1, 2, LEARNER]),
     Act::Configure(Settings::Alone, &[0]),
     Act::Configure(Settings::Peers, VOTERS),
     Act::Configure(Settings::Join(0), &[1]),
@@ -131,12 +134,24 @@ fn set_up(settings: [Settings; NODES]) -> (Site, Archive) {
         staggered.push(site.machines[node].dir.clone());
         restart(&mut site, &[node]);
     }
+    let mut sequential = Vec::new();
+    for node in 0..NODES {
+        let mut dir = site.machines[node].dir.clone();
+        dir.boots.values_mut().for_each(|boot| boot.applied = 0);
+        sequential.push(dir);
+        write(&mut site);
+    }
     let live = directories(&site);
     let backup = site.machines[0].dir.writes();
     write(&mut site);
 
     assert!(is_one_cluster(&site), "{settings:?} makes no cluster");
-    let snapshots = vec![(Snapshot::Cold, cold), (Snapshot::Staggered, staggered), (Snapshot::Live, live)];
+    let snapshots = vec![
+        (Snapshot::Cold, cold),
+        (Snapshot::Staggered, staggered),
+        (Snapshot::Live, live),
+        (Snapshot::Sequential, sequential),
+    ];
     (site, Archive { snapshots, backups: [backup, older_backup] })
 }
 
@@ -193,6 +208,9 @@ fn names(site: &Site, node: usize, other: usize) -> bool {
 /// The rules that hold in every settled state.
 fn check_state(site: &Site) -> Verdict {
     site.violation.clone().map_or(Ok(()), Err)?;
+    if let Some(node) = (0..NODES).find(|node| site.machines[*node].dir.is_in_alarm) {
+        return Err(format!("n{node} follows a leader of another history"));
+    }
     for (a, b) in (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))) {
         let Some(leader) = site.acknowledges(a) else { continue };
         // A cluster is not stopped by a stranger at an address that only its settings still have.
@@ -283,9 +301,15 @@ fn resolve(site: &mut Site, conflict: &Conflict, kept: &Side) -> Verdict {
     let keep = &kept.nodes[0].node_id;
     let writes: BTreeSet<u64> = site.machines.iter().flat_map(|machine| machine.dir.writes()).collect();
     let chosen = site.machines[node_of(keep)].dir.writes();
-    for side in conflict.sides.iter().filter(|side| !side.is_silent && !(*side == kept && side.is_serving)) {
+    let others = conflict.sides.iter().filter(|side| !side.is_silent && *side != kept);
+    for side in [kept].into_iter().filter(|side| !side.is_serving).chain(others) {
         for node in &side.nodes {
-            site.resolve(node_of(&node.node_id), conflict, keep, !kept.has_quorum)?;
+            // A node that does not know the kept one refuses, and follows when the command is run again.
+            let node = node_of(&node.node_id);
+            if let Some(seen) = site.machines[node].process.as_ref().and_then(|it| it.conflict.clone()) {
+                let known = seen.translate(kept).filter(|_| kept.has_quorum);
+                let _ = site.resolve(node, &seen, known.as_ref().unwrap_or(keep), !kept.has_quorum);
+            }
         }
     }
     site.settle();
@@ -382,14 +406,14 @@ fn any_three_actions_of_an_operator_leave_one_cluster() {
 
 #[test]
 fn every_mistake_of_the_arbiter_is_noticed() {
-    use Act::{Configure, Restart, Restore, RestoreOtherBackup, RollBack, Switch, Wipe};
+    use Act::{Configure, Recover, Restore, RollBack, Switch, Wipe};
     const OTHERS: Act = Switch(&[1, 2, LEARNER]);
     const AROUND: Act = Switch(&[0, 2, LEARNER]);
     const REPLICA: Act = Switch(&[LEARNER]);
-    let tie = [Restore(VOTERS), RestoreOtherBackup(&[1]), Configure(Settings::Alone, &[0]), Restart(VOTERS)];
+    let tie = [Wipe(VOTERS), Recover(&[LEARNER]), RollBack(Snapshot::Cold, &[0])];
 
     for (mistake, settings, acts, says) in [
-        (Mistake::TieIgnored, WITH_PEERS, &tie[..], "before its rival has stopped"),
+        (Mistake::TieIgnored, WITH_PEERS, &tie[..], "two histories"),
         (
             Mistake::WinnerDoesNotWait,
             WITH_PEERS,
@@ -410,6 +434,12 @@ fn every_mistake_of_the_arbiter_is_noticed() {
             WITH_PEERS,
             &[Switch(&[0]), RollBack(Snapshot::Live, &[1])],
             "forgotten acknowledgements",
+        ),
+        (
+            Mistake::LogsIgnored,
+            WITH_PEERS,
+            &[RollBack(Snapshot::Sequential, &[0, 1, 2, LEARNER])],
+            "another history",
         ),
     ] {
         let (site, archive) = set_up(settings);

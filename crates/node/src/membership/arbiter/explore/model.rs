@@ -12,7 +12,7 @@ use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName
 use bellwether_doctor::Conflict;
 
 use crate::membership::arbiter::{
-    Action, Arbiter, Contents, Found, Link, Newcomer, Record, Report, Round, State,
+    Action, Arbiter, Contents, Found, Link, Newcomer, Overlap, Record, Report, Round, State,
 };
 use crate::membership::boots::BootRecord;
 use crate::membership::bootstrap::decide::{Acquaintance, Answer, Begun, Me, NoAnswer, Step};
@@ -287,6 +287,7 @@ impl Site {
             cluster,
             member,
             members: members.iter().map(|it| (it.id, name(it.node))).collect(),
+            urls: members.iter().map(|it| (name(it.node), url(it.node))).collect(),
             voters: members.iter().filter(|it| it.is_voter).map(|it| it.id).collect(),
             is_replica: members.iter().any(|it| it.id == member && !it.is_voter),
             membership_index: membership_index as u64,
@@ -304,7 +305,19 @@ impl Site {
             },
             boots,
             stance: process.arbiter.stance().clone(),
+            overlap: Overlap::SameHistory,
         })
+    }
+
+    /// The answer of `other` to a question of `node`.
+    fn report_to(&self, node: usize, other: usize) -> Option<Report> {
+        let (own, its) = (&self.machines[node].dir.log, &self.machines[other].dir.log);
+        let overlap = match (its.starts_with(own), its.len() < own.len()) {
+            (true, _) => Overlap::SameHistory,
+            (false, true) => Overlap::Lacks,
+            (false, false) => Overlap::Contradicts,
+        };
+        Some(Report { overlap, ..self.report(other)? })
     }
 
     /// Why `node` asks `other`, if it does.
@@ -316,13 +329,15 @@ impl Site {
             is_in_settings: self.peers(node).contains(&other),
             member: member_at(node, other),
             called_as: member_at(other, node).filter(|_| self.state(other).is_some()),
+            is_in_its_settings: self.peers(other).contains(&node) && self.state(other).is_some(),
         };
         let Machine { dir, process, .. } = &self.machines[node];
         let remembered =
             process.as_ref()?.arbiter.remembered_rivals().into_iter().find(|(at, _)| *at == url(other));
         remembered.iter().for_each(|(_, remembered)| link.merge(*remembered));
         let is_target = dir.departure.as_ref().is_some_and(|departure| departure.urls.contains(&url(other)));
-        let is_asked = link.is_configured() || link.called_as.is_some() || remembered.is_some() || is_target;
+        let is_caller = link.called_as.is_some() || link.is_in_its_settings;
+        let is_asked = link.is_configured() || is_caller || remembered.is_some() || is_target;
         (is_asked && other != node).then_some(link)
     }
 
@@ -334,16 +349,22 @@ impl Site {
         }
     }
 
-    fn compare(&mut self, node: usize, me: &Report) {
+    fn round(&self, node: usize) -> Round {
         let mut round = Round { may_be_new: self.may_be_new(node), ..Round::default() };
         for (other, link) in (0..NODES).filter_map(|other| Some((other, self.link(node, other)?))) {
             match self.machines[other].process {
-                Some(_) => round.peers.extend(self.report(other).map(|report| (report, link))),
+                Some(_) => round.peers.extend(self.report_to(node, other).map(|report| (report, link))),
                 None => drop(round.silent.insert(url(other), link)),
             }
         }
+        round
+    }
+
+    fn compare(&mut self, node: usize, me: &Report) {
+        let mut round = self.round(node);
         let is_rival = |(peer, link): &(Report, Link)| {
-            let is_related = link.member.is_some() || peer.stance.rivals.contains(&me.member);
+            let is_known = link.is_in_settings || link.called_as.is_some();
+            let is_related = link.member.is_some() || (is_known && peer.stance.rivals.contains(&me.member));
             peer.cluster != me.cluster && is_related && self.acknowledges(node_of(&peer.url)).is_some()
         };
         let rival_acknowledges = round.peers.iter().any(is_rival);
@@ -378,7 +399,7 @@ impl Site {
         }
     }
 
-    /// Carries out `bellwether resolve` on one node.
+    /// Carries out `bellwether resolve` on one node, which has seen this `conflict`.
     pub fn resolve(
         &mut self,
         node: usize,
@@ -387,9 +408,10 @@ impl Site {
         recovers: bool,
     ) -> Result<(), String> {
         let me = self.report(node).ok_or("it has no cluster")?;
+        let round = self.round(node);
         let Machine { dir, process: slot, .. } = &mut self.machines[node];
         let process = slot.as_mut().expect("it has reported");
-        dir.departure = process.arbiter.on_choice(&me, conflict, keep, recovers)?;
+        dir.departure = process.arbiter.on_choice(&me, &round, conflict, keep, recovers)?;
         dir.record = process.arbiter.record().clone();
         slot.take_if(|_| dir.departure.is_some());
         Ok(())
@@ -477,9 +499,6 @@ impl Site {
         let mut members = self.machines[leader].dir.members().to_vec();
         let former = members.iter().find(|member| member.node == node).copied();
         let departure = self.machines[node].dir.departure.clone();
-        if former.is_none() && !self.may_be_new(node) && departure.is_none() {
-            return self.end(node);
-        }
 
         let stays_learner = node == NODES - 1 || departure.is_some_and(|departure| departure.stays_learner);
         let id = MemberId(self.next());
@@ -500,7 +519,7 @@ impl Site {
         dir.ids = Some((cluster, id));
         dir.departure = None;
         let process = process.as_mut().expect("it runs");
-        process.arbiter.on_new_cluster();
+        process.arbiter.on_new_cluster(self.now);
         process.is_cleared = true;
     }
 }
