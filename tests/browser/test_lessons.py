@@ -56,14 +56,14 @@ def play(page, lesson, count=None):
         assert not steps.nth(place).locator(".warning").all_text_contents()
 
 
-def test_all_twelve_lessons_are_taken_by_next_lesson_alone(page, cluster):
-    assert len(LESSONS) == 12
+def test_all_lessons_are_taken_by_next_lesson_alone(page, cluster):
+    assert len(LESSONS) == 13
     page.goto(f"{cluster.url}/#lab")
     begin(page, LESSONS["1-replication"])
     for number, lesson in enumerate(LESSONS.values(), 1):
         if number > 1:
             page.get_by_role("button", name="Next lesson").click()
-        expect(page.get_by_role("heading", name=f"Lesson {number} of 12: {lesson['title']}")).to_be_visible()
+        expect(page.get_by_role("heading", name=f"Lesson {number} of 13: {lesson['title']}")).to_be_visible()
         play(page, lesson)
         expect(page.locator(".steps > li").last).to_contain_text(f"End of the lesson. {lesson['takeaway']}")
         expect(page.get_by_role("progressbar")).to_have_attribute("value", str(len(lesson["step"])))
@@ -71,7 +71,7 @@ def test_all_twelve_lessons_are_taken_by_next_lesson_alone(page, cluster):
         requests = [act for step in lesson["step"] for act in step.get("do", []) if "request" in act]
         expect(page.locator(".trace details")).to_have_count(len(requests))
     page.get_by_role("button", name="Back to the list").click()
-    expect(page.locator(".lessons .finished")).to_have_count(12)
+    expect(page.locator(".lessons .finished")).to_have_count(13)
 
 
 def test_the_picture_agrees_with_the_lessons(page, cluster):

@@ -158,6 +158,12 @@ async fn a_node_alone_after_a_crash_shows_the_past_only_when_asked_for_it() {
     // The value depends on how soon the node was killed.
     let stale = cluster.get(0, "/key/a?consistency=stale").await;
     assert_eq!(stale.header("x-bellwether-may-be-older"), Some("true"), "{}", stale.text());
+    // The course's names for the same choice.
+    assert_eq!(cluster.get(0, "/key/a?consistency=eventual").await.status, stale.status);
+    for level in ["strong", "read_your_writes"] {
+        let refused = cluster.get(0, &format!("/key/a?consistency={level}&timeout=100ms")).await;
+        assert!(refused.status.is_server_error(), "{level}: {}", refused.text());
+    }
     let range = RangeRequest { key: "a".into(), serializable: true, ..RangeRequest::default() };
     let serializable = Etcd::at(&cluster, 0).kv().range(range).await.expect("it is served").into_inner();
     assert!(serializable.header.is_some_and(|header| header.revision > 0));

@@ -355,11 +355,12 @@ async fn the_newest_snapshot_of_running_nodes_can_be_chosen_after_the_others_hav
         cluster.put(leader, &format!("/key/new{key}"), "1").await.expect(200);
     }
     cluster.spawn(newest);
+    wait_unready(&cluster, newest, FENCED).await;
     let choice = wait_choice(&cluster, "node-3", 2).await;
     cluster.put(leader, "/key/meanwhile", "1").await.expect(200);
 
     // A command that is interrupted after its first request can be finished.
-    cluster.post(newest, "/v1/resolve?keep=node-3&recover=true", "").await.expect(200);
+    cluster.send_until(newest, Request::post("/v1/resolve?keep=node-3&recover=true", ""), 200).await;
     eventually(PATIENCE, || async { paste(&choice) }).await;
     wait_one_cluster(&cluster, &[0, 1, 2]).await;
     expect_all_writes(&cluster, 0).await;

@@ -35,13 +35,15 @@ on("node", ({ name, says }) => {
   const gone = [...known.values()].filter(
     ([index, term]) => index > says.lastLogIndex || (current(index)?.[1] ?? term) !== term,
   );
+  // Only a later term overwrites an entry, and never a committed one. Others go when a member is wiped.
+  const overwritten = gone.filter(([index, term]) => term < says.term && committed.get(index)?.[1] !== term);
   for (const [index] of gone) known.delete(index);
   for (const [index] of gone) if (index <= says.lastLogIndex) known.set(index, current(index));
   for (const [index, entry] of told) known.set(index, entry);
   // The columns stay at the entries that are struck out, so their neighbours must stay, too.
   if (members().every((member) => struckOut(member.name).length === 0)) [known, committed].forEach(forgetOldest);
   const until = now() + CUT_STAYS_MS;
-  cut.set(name, [...struckOut(name), ...gone.map(([index, term]) => ({ index, term, until }))]);
+  cut.set(name, [...struckOut(name), ...overwritten.map(([index, term]) => ({ index, term, until }))]);
 });
 
 function forgetOldest(entries) {

@@ -53,7 +53,7 @@ export function makeSharedPanels() {
     log,
     "Each column is one index. The number is the term of the entry. ",
     el("span", { class: "sample committed term-0" }, "Filled"),
-    ": committed, which means that a majority has it. ",
+    ": committed, so no later leader can lose it. That is so when a majority has it and the leader of its own term has counted them, or when a later entry is committed. ",
     el("span", { class: "sample open term-0" }, "Outlined"),
     ": not committed, and may still be lost. ",
     el("s", {}, "Struck out"),

@@ -18,7 +18,7 @@ const ROWS = [
   { label: "Term", show: ({ says }) => says.term, style: ({ says }) => `term term-${says.term % 6}` },
   { label: "Follows", show: follows },
   { label: "Last entry", hint: "The newest entry in the log", show: index("lastLogIndex") },
-  { label: "Committed", hint: "Entries that a majority has", show: index("commitIndex") },
+  { label: "Committed", hint: "Entries that no later leader can lose", show: index("commitIndex") },
   { label: "Applied", hint: "Entries that reads show", show: index("appliedIndex") },
   { label: "Behind", hint: "Entries of the leader that are missing", show: behind, style: behindStyle },
   {

@@ -173,6 +173,7 @@ function followMember(known) {
     return isKnown;
   };
   const hear = (event, data) => {
+    if (event === "node" && isOvertaken(node, data)) return;
     if (source === follow) {
       if (isRepeated(data)) return;
       keep(node.url, event, JSON.stringify(data));
@@ -192,6 +193,12 @@ function followMember(known) {
   };
   if (node.name) nodes.set(node.name, node);
   node.stop = source(node, hear, end);
+}
+
+/** When the page changes between the two ways to a member, an older state can follow a newer one. So can a restart. */
+function isOvertaken({ says, isOpen }, { uptimeMs }) {
+  const age = says?.uptimeMs - uptimeMs;
+  return isOpen && age > 0 && age < SILENT_AFTER_MS;
 }
 
 function hearNode(node, says) {

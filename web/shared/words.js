@@ -6,7 +6,7 @@ import { el } from "./dom.js";
 /** Each explanation, by the forms of its word. */
 const MEANINGS = {
   "acknowledged|acknowledge|acknowledges": "The client is told that its write is done.",
-  "committed|commit|commits": "A majority of the voters has the entry on disk, so no later leader can lose it.",
+  "committed|commit|commits": "No later leader can lose the entry. A leader commits an entry of its own term when a majority has it on disk, and with it all earlier ones.",
   "compact|compacted|compaction": "Deletes old versions of the keys. The current values stay.",
   "eventual consistency": "Without new writes, all members have the same values after a while. Until then, reads may differ.",
   "lease|leases": "A time to live for keys. If the client does not renew it in time, the keys are deleted.",

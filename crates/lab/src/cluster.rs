@@ -100,7 +100,7 @@ pub fn reserve_block() -> io::Result<(u16, TcpListener)> {
     (0..blocks).find_map(reserve).ok_or_else(|| io::Error::other(format!("no ports are free in {PORTS:?}")))
 }
 
-fn check_free(port: u16) -> io::Result<()> {
+pub(crate) fn check_free(port: u16) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     listener.map(drop).map_err(|error| io::Error::new(error.kind(), format!("port {port}: {error}")))
 }

@@ -8,13 +8,15 @@
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
 //! (`session::lab`), and their requests in the HTTP API (`lab`).
 //!
-//! [`grade`] breaks a student's own node instead, from outside.
+//! [`grader`] breaks a student's own node instead, from outside.
 
+mod campaign;
 mod cast;
 pub mod cluster;
 mod election;
 pub mod explain;
 pub mod grade;
+pub mod grader;
 pub mod player;
 pub mod record;
 mod two_leaders;

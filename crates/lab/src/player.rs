@@ -144,6 +144,7 @@ impl Player {
             Act::Resume(node) => self.control(NodeAction::Resume, node).await,
             Act::Wipe(node) => self.control(NodeAction::Wipe, node).await,
             Act::Isolate(node) => self.isolate(node).await,
+            Act::Campaign(roles) => self.campaign(roles).await,
             Act::DelayMs(delay) => self.delay(*delay).await,
             Act::Heal(_) => self.heal().await,
             Act::Request(request) => return self.request_until_applied(request).await,
@@ -209,6 +210,14 @@ impl Player {
             self.put(&url, &other, r#"{"send":{"cut":true},"receive":{"cut":true}}"#).await?;
         }
         Ok(format!("{name} is cut off from the others."))
+    }
+
+    async fn campaign(&self, roles: &[String]) -> Result<String, String> {
+        let mut candidates = Vec::new();
+        for role in roles {
+            candidates.push(self.find(role).await?);
+        }
+        crate::campaign::campaign(&self.client, &self.cast, &candidates).await
     }
 
     async fn delay(&self, delay_ms: u64) -> Result<String, String> {

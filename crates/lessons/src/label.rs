@@ -58,7 +58,12 @@ impl Act {
             | Self::Wipe(node)
             | Self::Isolate(node)
             | Self::Request(Request { node, .. }) => Some(node),
-            Self::DelayMs(_) | Self::Heal(_) | Self::WorkloadAck(_) | Self::OtherCluster(_) => None,
+            Self::Campaign(nodes) if nodes.len() == 1 => Some(&nodes[0]),
+            Self::Campaign(_)
+            | Self::DelayMs(_)
+            | Self::Heal(_)
+            | Self::WorkloadAck(_)
+            | Self::OtherCluster(_) => None,
         }
     }
 
@@ -79,6 +84,8 @@ impl Act {
             Self::Resume(_) => format!("resume {node}"),
             Self::Wipe(_) => format!("wipe {node}"),
             Self::Isolate(_) => format!("isolate {node}"),
+            Self::Campaign(nodes) if nodes.len() == 1 => format!("let {node} ask for votes"),
+            Self::Campaign(nodes) => format!("let {} nodes ask for votes at once", nodes.len()),
             Self::DelayMs(ms) => format!("delay all log entries by {ms} ms"),
             Self::Heal(_) => "heal all links".to_owned(),
             Self::Request(request) => request.describe(node),

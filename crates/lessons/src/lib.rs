@@ -63,6 +63,8 @@ pub enum Act {
     WorkloadAck(String),
     /// Controls the second cluster in the experiment with two leaders.
     OtherCluster(OtherCluster),
+    /// Heals all links, and lets these nodes ask for votes at the same moment, without pre-votes.
+    Campaign(Vec<String>),
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -198,6 +200,26 @@ mod tests {
                     [format!("`{name}`"), format!("`{name} = ")].iter().any(|code| page.contains(code));
                 assert!(is_there, "docs/guides/lab.md lacks {name}");
             }
+        }
+    }
+
+    /// A student must not pass by choosing the longest answer, or always the same place.
+    #[test]
+    fn the_form_of_an_answer_does_not_give_it_away() {
+        let lessons = names().into_iter().map(|name| Lesson::named(&name).expect("it is listed"));
+        let questions: Vec<Question> = lessons.flat_map(|it| it.steps).filter_map(|step| step.ask).collect();
+        let ranks = questions.iter().map(|question| {
+            let right = question.answers[question.right - 1].len();
+            question.answers.iter().filter(|answer| answer.len() > right).count()
+        });
+        let places = questions.iter().map(|question| question.right - 1);
+
+        for (what, values) in [("length", ranks.collect::<Vec<_>>()), ("place", places.collect())] {
+            let most = (0..3).map(|value| values.iter().filter(|it| **it == value).count()).max();
+            assert!(
+                most <= Some(questions.len() * 45 / 100),
+                "the right answers by their {what}: {values:?}"
+            );
         }
     }
 

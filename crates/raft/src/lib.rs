@@ -1,7 +1,7 @@
 //! Replication and leadership. This crate wraps openraft, the *engine*, and no other crate depends on it.
 //!
 //! Raft keeps the same log on every member. One member, the leader, appends entries and sends them to the others. An
-//! entry is *committed* once a majority has it on disk, and only then do the members apply it to their stores. Any two
+//! entry is *committed* once its leader has it on the disks of a majority, or commits a later one. Only then do the members apply it to their stores. Any two
 //! majorities share a member, and a member votes only for a candidate whose log is at least as new as its own. So every
 //! later leader has every committed entry.
 //!
@@ -407,6 +407,11 @@ impl Consensus {
     pub async fn campaign(&self) {
         // An error means that the engine has stopped, which is handled elsewhere.
         let _ = self.inner.raft.trigger().elect(true).await;
+    }
+
+    /// Begins the next term at once, as a node of the Raft paper does at its timeout. Only the laboratory wants that.
+    pub async fn campaign_without_pre_vote(&self) {
+        let _ = self.inner.raft.trigger().elect(false).await;
     }
 
     // ---- membership

@@ -1,6 +1,8 @@
-//! `bellwether lab`: plays lessons, each on its own cluster, or grades a student's node.
+//! `bellwether lab`: plays lessons, each on its own cluster, or grades and shows a student's node.
 
 mod grade;
+mod program;
+mod up;
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -56,6 +58,8 @@ enum LabAction {
     },
     /// Test your own node: start three copies of a command, break them, and explain what goes wrong
     Grade(grade::Grade),
+    /// Run three copies of your own node, with a web page on which you watch and break them
+    Up(up::Up),
 }
 
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -81,6 +85,7 @@ impl Lab {
                 endpoints::run(Call::Read, play_lesson(&lesson, port, record.as_deref(), audience))
             }
             LabAction::Grade(grade) => grade.run(),
+            LabAction::Up(up) => up.run(),
             LabAction::Check { lessons, port: PortArg { port } } => {
                 check(if lessons.is_empty() { lessons::names() } else { lessons }, port)
             }

@@ -158,8 +158,10 @@ impl<'a> Request<'a> {
 
     pub fn read_options(&self) -> ReadOptions {
         let consistency = match self.query.text(CONSISTENCY) {
-            Some("linearizable") => Consistency::Linearizable,
-            Some("stale") => Consistency::Stale,
+            // The second names are those of the course. A node cannot tell whose writes are a client's own, so it
+            // must show them all.
+            Some("linearizable" | "strong" | "read_your_writes") => Consistency::Linearizable,
+            Some("stale" | "eventual") => Consistency::Stale,
             _ => Consistency::Local,
         };
         let min_revision = self.query.number(MIN_REVISION);

@@ -75,7 +75,7 @@ pub const BEFORE: Param = param("before", Takes::Number(1, u64::MAX), "only vers
 pub const BY: Param = param("by", Takes::Integer, "the number to add");
 pub const CONSISTENCY: Param = param(
     "consistency",
-    Takes::OneOf(&["local", "linearizable", "stale"]),
+    Takes::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
     "whether the node may answer from its own state",
 );
 pub const CURSOR: Param = param("cursor", Takes::Text, "the place where the reply before has ended");

@@ -518,4 +518,10 @@ routes! { |request, body, scrape|
         PLAIN.forwarding(Never),
         json::<resolve::Resolved>().example("?keep=node-1", ""),
         Box::pin(resolve::post(request)).await;
+
+    LabElection: POST "/v1/lab/election" [],
+        fault("begins an election without a pre-vote"),
+        PLAIN.forwarding(Never),
+        untyped(),
+        Box::pin(lab::machine::election(request)).await;
 }

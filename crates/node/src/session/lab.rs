@@ -11,7 +11,7 @@ use crate::Shared;
 use bellwether_base::env::supervisor::{self, Reply};
 use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
-use bellwether_base::types::MemberName;
+use bellwether_base::types::{MemberName, Term};
 use bellwether_raft::network::faults::{Link, Way};
 use bellwether_store::Access;
 
@@ -19,6 +19,10 @@ use super::Session;
 
 pub use bellwether_base::env::failing_disk::{Armed, Fault};
 pub use bellwether_raft::network::faults::{Counts, Rules};
+
+/// A campaign begins with one fsync, for which two seconds are enough.
+const CAMPAIGN_POLLS: usize = 400;
+const CAMPAIGN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The faults that can be switched on at a node in the laboratory.
 pub struct Lab<'a>(&'a Shared);
@@ -121,5 +125,22 @@ impl Lab<'_> {
         let core = self.0.world.threads.core();
         let computed = run_on(&core, async move { compute_for(time) }).await;
         computed.map_err(|error| Error::Failed { why: error.to_string() })
+    }
+
+    /// Makes this node ask for votes without a pre-vote. Returns the term in which it has voted for itself.
+    pub async fn campaign(&self) -> Result<Term> {
+        let running = self.0.running.get().ok_or_else(|| self.0.health.no_cluster())?;
+        let consensus = &running.consensus;
+        let old_term = consensus.view().vote.term;
+        consensus.campaign_without_pre_vote().await;
+
+        for _ in 0..CAMPAIGN_POLLS {
+            let vote = consensus.view().vote;
+            if vote.term > old_term && vote.voted_for == consensus.me().0 {
+                return Ok(vote.term);
+            }
+            tokio::time::sleep(CAMPAIGN_POLL_INTERVAL).await;
+        }
+        Err(Error::Invalid("this node has begun no election: it leads, or it is no voter".to_owned()))
     }
 }

@@ -1,7 +1,6 @@
 //! `bellwether lab grade`: the flags, the progress and the result of grading a student's node.
 
 use std::cell::RefCell;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,25 +8,24 @@ use anstyle::AnsiColor;
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::program::{ProgramArgs, print_finding, timeout};
 use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
 use bellwether_base::types::ElectionPolicy;
-use bellwether_lab::grade::{self, Audience, Level, Options, Report, STAGES, Stage, StageReport};
+use bellwether_lab::grader::{self, Audience, Options, Outcome, Part, Report, STAGES, Stage, StageReport};
 
 const HELP: &str = "\
-The command gets NODE_ID, PORT and PEERS as in the course chapter, the peers' names in PEER_IDS, and an empty \
-directory in DATA_DIR. The exit code is 0 only if every chosen stage passes.
+The command gets NODE_ID, PORT and PEERS as in the course chapter, an empty directory in DATA_DIR, and a copy of the \
+working directory. The exit code is 0 only if every chosen stage passes, except for the extra one on pre-votes.
 
 This is no sandbox: the command runs with your permissions. Grade other people's code in a container.
 
 Examples:
-  bellwether lab grade -- python3 node.py
-  bellwether lab grade --stage partition --record grade.html -- node dist/node.js";
-
-/// A longer timeout would make grading take hours.
-const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+  bellwether lab grade --level chapter -- python3 node.py
+  bellwether lab grade --level raft --timeout 500ms --record grade.html -- node dist/node.js
+  bellwether lab grade --api consensus --stage figure-8 -- npm start";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
@@ -36,18 +34,17 @@ pub struct Grade {
     #[arg(long, value_enum, default_value_t = Level::Basic)]
     level: Level,
 
-    /// Run only this stage, by its number or name: routes, leader, replication, failover, return, two-down, lag,
-    /// partition, disruption, durability or linearizability. Repeat the flag for more
+    /// Run only this stage, by its number or its name in the grader's output. Repeat the flag for more
     #[arg(long, value_name = "STAGE", value_parser = stage, value_delimiter = ',')]
-    stage: Vec<Stage>,
+    stage: Vec<&'static Stage>,
 
     /// The policy that must choose the leader. With raft, any node may win
     #[arg(long, value_enum, value_name = "POLICY", default_value_t)]
     election: ElectionPolicy,
 
-    /// Your node's election timeout. The grader waits up to five times as long for each result
-    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = timeout)]
-    timeout: Duration,
+    /// Your node's shortest election timeout, from which all waits follow [default: 6s, or 150ms with --api consensus]
+    #[arg(long, value_name = "TIME", value_parser = timeout)]
+    timeout: Option<Duration>,
 
     /// Decides which followers the faults strike, and what the clients do [default: random]
     #[arg(long, value_name = "N")]
@@ -65,9 +62,33 @@ pub struct Grade {
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
 
-    /// The command that starts one node
-    #[arg(last = true, required = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    /// Also save the result for Gradescope, such as /autograder/results/results.json
+    #[arg(long, value_name = "FILE")]
+    gradescope: Option<PathBuf>,
+
+    #[command(flatten)]
+    program: ProgramArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Level {
+    /// The chapter's eight steps, and no more than its own code does
+    Chapter,
+    /// Also its exercises
+    #[value(alias = "exercises")]
+    Basic,
+    /// Also Raft's safety
+    Raft,
+}
+
+impl Level {
+    fn includes(self, stage: &Stage) -> bool {
+        match stage.part {
+            Part::Chapter => true,
+            Part::Exercises | Part::Extra => self != Self::Chapter,
+            Part::Raft => self == Self::Raft,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -75,32 +96,33 @@ enum Format {
     Text,
     Json,
     Junit,
+    Gradescope,
 }
 
-fn stage(text: &str) -> Result<Stage, String> {
-    let names = || STAGES.map(Stage::name).join(", ");
-    let found = STAGES.into_iter().find(|stage| stage.name() == text || stage.number().to_string() == text);
-    found.ok_or_else(|| format!("choose a number from 1 to {}, or one of {}", STAGES.len(), names()))
-}
-
-fn timeout(text: &str) -> Result<Duration, String> {
-    Some(endpoints::duration(text)?)
-        .filter(|time| *time <= MAX_TIMEOUT)
-        .ok_or("it must be at most 60s".to_owned())
+fn stage(text: &str) -> Result<&'static Stage, String> {
+    let found = STAGES.iter().find(|stage| stage.name == text || stage.number().to_string() == text);
+    found.ok_or_else(|| {
+        let names: Vec<&str> = STAGES.iter().map(|stage| stage.name).collect();
+        format!("choose a number from 1 to {}, or one of {}", STAGES.len(), names.join(", "))
+    })
 }
 
 impl Grade {
     pub fn run(self) -> Result<(), Failure> {
         // A wrong path must not show only after minutes.
-        let (record, junit) = (open(self.record.as_deref())?, open(self.junit.as_deref())?);
-        let is_chosen = |stage: &Stage| {
-            if self.stage.is_empty() { stage.level() <= self.level } else { self.stage.contains(stage) }
+        let record = open(self.record.as_deref())?;
+        let junit = open(self.junit.as_deref())?;
+        let gradescope = open(self.gradescope.as_deref())?;
+
+        let is_chosen = |stage: &&Stage| match self.stage.is_empty() {
+            true => self.level.includes(stage),
+            false => self.stage.iter().any(|chosen| chosen.name == stage.name),
         };
         let options = Options {
-            command: self.command.clone(),
-            stages: STAGES.into_iter().filter(is_chosen).collect(),
-            election: self.election,
-            timeout: self.timeout,
+            program: self.program.program(self.election, self.timeout),
+            stages: STAGES.iter().filter(is_chosen).collect(),
+            is_chapter_only: self.level == Level::Chapter,
+            requires_extras: !self.stage.is_empty(),
             seed: self
                 .seed
                 .unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros().into()),
@@ -112,13 +134,15 @@ impl Grade {
         ));
         let progress = Progress::new(self.output);
         let report = endpoints::run(Call::Read, async {
-            let graded = grade::grade(&options, &progress).await;
+            let graded = grader::grade(&options, &progress).await;
             graded.map_err(|error| Failure::error(format!("the grader failed, not your node: {error}")))
         });
         progress.spinner.finish_and_clear();
         let report = report?;
 
-        for (file, text) in [(record, report.page()), (junit, report.junit())] {
+        for (file, text) in
+            [(record, report.page()), (junit, report.junit()), (gradescope, report.gradescope())]
+        {
             let Some((target, path)) = file else { continue };
             target.write(text.as_bytes()).map_err(cannot("write", path))?;
         }
@@ -131,27 +155,27 @@ impl Grade {
                 output::bytes(format!("{json}\n").as_bytes())?
             }
             Format::Junit => output::print(report.junit())?,
+            Format::Gradescope => output::print(report.gradescope())?,
         }
         if report.passed { Ok(()) } else { Err(Failure::passed(1)) }
     }
 
     fn conclude(&self, report: &Report) -> Result<(), Failure> {
-        let Some((failed, finding)) = report.stages.iter().find_map(|it| Some((it, it.finding.as_ref()?)))
-        else {
-            let seconds: f64 = report.stages.iter().map(|stage| stage.seconds).sum();
-            let count = report.stages.len();
-            return output::line(format_args!("\nPassed {count} of {count} stages in {seconds:.0} s."));
-        };
+        let (score, max_score, seconds) = (report.score(), report.max_score(), report.seconds());
+        let skipped =
+            match report.stages.iter().filter(|it| it.counts && it.outcome == Outcome::Skipped).count() {
+                0 => String::new(),
+                count => format!(" Skipped {count} that would fail for the same reason."),
+            };
+        output::line(format_args!("\nPassed {score} of {max_score} stages in {seconds:.0} s.{skipped}"))?;
 
-        for line in std::iter::once("").chain(finding.to_string().lines()) {
-            output::line(output::cell(&line.replace('\t', "    ")))?;
-        }
+        let Some(failed) = report.stages.iter().find(|stage| stage.is_failure()) else { return Ok(()) };
         let diagram = match &self.record {
             Some(path) => format!("The diagram is in {}.", output::cell(&path.to_string_lossy())),
             None => "With --record grade.html, you get a diagram of the messages.".to_owned(),
         };
         output::line(format_args!(
-            "\nTo repeat only this stage, use --stage {} --seed {}. {diagram}",
+            "Fix the first failure first, because later ones may have the same cause. To repeat only that stage, add --stage {} --seed {}. {diagram}",
             failed.name, report.seed
         ))
     }
@@ -179,25 +203,43 @@ impl Progress {
 }
 
 impl Audience for Progress {
-    fn waits(&self, stage: Stage, what: &str) {
-        self.spinner.set_message(format!("{} {}: waiting for {what}", stage.number(), stage.name()));
+    fn waits(&self, stage: &Stage, what: &str) {
+        self.spinner.set_message(format!("{} {}: waiting for {what}", stage.number(), stage.name));
     }
 
-    fn ended(&self, StageReport { number, name, title, seconds, finding, .. }: &StageReport) {
-        let (word, colour) =
-            if finding.is_none() { ("ok", AnsiColor::Green) } else { ("FAILED", AnsiColor::Red) };
-        let (style, rest) =
-            (colour.on_default().bold(), format!("{number:>2} {name:<16}{title} ({seconds:.1} s)"));
+    fn ended(&self, report: &StageReport) {
+        let (word, colour) = match (&report.finding, report.counts) {
+            (None, _) => ("ok", AnsiColor::Green),
+            (Some(_), true) => ("FAILED", AnsiColor::Red),
+            (Some(_), false) => ("extra", AnsiColor::Yellow),
+        };
+        let StageReport { number, name, title, seconds, .. } = report;
+        let rest = format!("{number:>2} {name:<16}{title} ({seconds:.1} s)");
+
         self.spinner.suspend(|| match self.format {
             Format::Text => {
+                let style = colour.on_default().bold();
                 let printed = output::line(format_args!("{style}{word:<7}{style:#}{rest}"));
-                if printed.is_err() {
-                    drop(self.printed.replace(printed));
+                if let Err(failure) = printed.and_then(|()| explain(report)) {
+                    drop(self.printed.replace(Err(failure)));
                 }
             }
             // Standard output is for the program that reads the result.
-            Format::Json | Format::Junit => output::note(format_args!("{word:<7}{rest}")),
+            Format::Json | Format::Junit | Format::Gradescope => {
+                output::note(format_args!("{word:<7}{rest}"))
+            }
         });
         self.spinner.reset_elapsed();
+    }
+}
+
+/// Prints a finding at once, because the remaining stages may take minutes.
+fn explain(report: &StageReport) -> Result<(), Failure> {
+    const INDENT: &str = "          ";
+    match &report.finding {
+        Some(finding) if report.counts => print_finding(finding),
+        Some(finding) => output::line(format_args!("{INDENT}Not passed, and not required. {}", finding.hint)),
+        None if report.is_untested => output::line(format_args!("{INDENT}{}", StageReport::UNTESTED)),
+        None => Ok(()),
     }
 }

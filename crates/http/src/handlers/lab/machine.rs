@@ -1,4 +1,4 @@
-//! Faults of one node's machine: a disk that fails, a wrong clock, and a busy thread.
+//! Faults of one node's machine: a disk that fails, a wrong clock, a busy thread, and a timer that runs out.
 
 use std::time::Duration;
 
@@ -138,6 +138,13 @@ pub async fn stall(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
         Thread::Core => lab.stall_core(time).await?,
     }
     Ok(reply::json(StatusCode::OK, &stall))
+}
+
+/// Lets the election timer run out now.
+pub async fn election(request: &Request<'_>) -> ApiResult {
+    let term = lab(request)?.campaign().await?;
+    tracing::info!("Lab: this node asks for votes in term {term}, without a pre-vote");
+    Ok(reply::json(StatusCode::OK, &serde_json::json!({"term": term})))
 }
 
 #[cfg(test)]

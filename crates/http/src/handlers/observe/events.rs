@@ -210,6 +210,8 @@ fn write_event(text: &mut Vec<u8>, Event { event, voter }: &Event) {
 struct NodeEvent<'a> {
     node_id: &'a str,
     member_id: Option<String>,
+    /// Orders the events that reach a page on two streams.
+    uptime_ms: u64,
     role: &'static str,
     /// True if the node has won the election of its term, also while no majority answers it.
     elected: bool,
@@ -267,6 +269,7 @@ impl<'a> NodeEvent<'a> {
         Self {
             node_id: status.name.as_str(),
             member_id: status.member.map(|id| id.to_string()),
+            uptime_ms: millis(session.uptime()),
             role: status.role.as_str(),
             elected: elected.is_some(),
             term: status.term,

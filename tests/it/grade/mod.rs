@@ -1,4 +1,9 @@
 //! `bellwether lab grade`: correct nodes pass, and each planted bug fails its own stage with its own explanation.
+//!
+//! This file has the chapter and its exercises, and `variants` has Raft.
+
+mod live;
+mod variants;
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -14,28 +19,38 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
 const TIMEOUT: &str = "1.5";
 
 fn grader(dir: &Path, flags: &[&str], command: &[&str]) -> Command {
+    grader_with(TIMEOUT, dir, flags, command)
+}
+
+fn grader_with(timeout: &str, dir: &Path, flags: &[&str], command: &[&str]) -> Command {
     let mut grader = Command::new(PROGRAM);
-    grader.args(["lab", "grade", "--timeout", &format!("{TIMEOUT}s"), "--seed", &seed().to_string()]);
-    grader.args(flags).arg("--").args(command).current_dir(dir).env("TIMEOUT_SECONDS", TIMEOUT);
+    grader.args(["lab", "grade", "--timeout", &format!("{timeout}s"), "--seed", &seed().to_string()]);
+    grader.args(flags).arg("--").args(command).current_dir(dir).env("TIMEOUT_SECONDS", timeout);
     grader
+}
+
+fn changed(source: String, changes: &[(&str, &str)]) -> String {
+    changes.iter().fold(source, |source, (old, new)| {
+        assert_eq!(source.matches(old).count(), 1, "the example no longer has {old} once");
+        source.replace(old, new)
+    })
 }
 
 /// Grades the example node after these replacements in its text. Returns the output and the page.
 fn grade_changed(changes: &[(&str, &str)], flags: &[&str]) -> (Output, String) {
-    let change = |node: String, (right, wrong): &(&str, &str)| {
-        assert_eq!(node.matches(right).count(), 1, "the example no longer has {right} once");
-        node.replace(right, wrong)
-    };
+    grade_source(&changed(read("examples/node/node.py"), changes), flags)
+}
+
+fn grade_source(source: &str, flags: &[&str]) -> (Output, String) {
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("node.py"), changes.iter().fold(read("examples/node/node.py"), change))
-        .expect("written");
+    std::fs::write(dir.path().join("node.py"), source).expect("written");
 
     let flags = [flags, &["--record", "grade.html"]].concat();
     let output = grader(dir.path(), &flags, &["python3", "node.py"]).output().expect("it runs");
     (output, std::fs::read_to_string(dir.path().join("grade.html")).unwrap_or_default())
 }
 
-/// All stages before `stage` must pass, and its finding must contain `words`.
+/// All chosen stages before `stage` must pass, and its finding must contain `words`.
 fn fails_at(stage: &str, words: &str, flags: &[&str], changes: &[(&str, &str)]) {
     let (output, page) = grade_changed(changes, &[flags, &["--output", "json"]].concat());
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
@@ -49,23 +64,79 @@ fn fails_at(stage: &str, words: &str, flags: &[&str], changes: &[(&str, &str)]) 
 #[test]
 #[ignore = "a whole grading: .ci/run slow"]
 fn the_example_node_passes_the_basic_level_but_loses_an_acknowledged_write() {
-    fails_at("durability", "only when a majority has stored it", &["--level", "raft"], &[]);
+    fails_at("durability", "only when a majority has stored it", &["--stage", "1,2,3,4,5,6,7,8,9,10"], &[]);
 }
 
 #[test]
-#[ignore = "a whole grading: .ci/run slow"]
+#[ignore = "a whole grading: .ci/full long"]
 fn bellwether_passes_every_level() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut grader = grader(dir.path(), &["--level", "raft", "--junit", "grade.xml"], &[PROGRAM, "serve"]);
     // Unoptimised nodes beside other tests need more than the default.
     let output = grader.env("BELLWETHER_ELECTION_TIMEOUT_MS", "1000").output().expect("it runs");
-    assert!(output.status.success() && told(&output).contains("Passed 11 of 11"), "{}", told(&output));
+    assert!(output.status.success() && told(&output).contains("Passed 22 of 22"), "{}", told(&output));
 
     let junit = std::fs::read_to_string(dir.path().join("grade.xml")).expect("written");
+    assert!(junit.contains(r#"tests="23" failures="0" errors="0" skipped="0""#), "{junit}");
+}
+
+#[test]
+#[ignore = "a whole grading: .ci/run slow"]
+fn the_chapter_as_written_passes_its_level_and_gets_partial_credit_for_the_next() {
+    let source = read("tests/it/grade/chapter.py");
+    let (output, _) = grade_source(&source, &["--level", "chapter"]);
+    assert!(output.status.success() && told(&output).contains("Passed 5 of 5"), "{}", told(&output));
+
+    let (output, _) =
+        grade_source(&source, &["--stage", "routes,replication,failover", "--output", "gradescope"]);
+    let results: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let scores: Vec<&Value> =
+        results["tests"].as_array().expect("tests").iter().map(|it| &it["score"]).collect();
+    assert_eq!((output.status.code(), &results["score"]), (Some(1), &Value::from(2)), "{results:#}");
+    assert_eq!(scores, [1, 0, 1], "the chapter's code does not replicate deletes");
+}
+
+#[test]
+#[ignore = "a whole grading: .ci/full long"]
+fn a_node_without_pre_votes_passes_the_basic_level() {
+    let (_, words, right, wrong) = BUGS[8];
+    let (output, _) = grade_changed(&[(right, wrong)], &[]);
+    let printed = told(&output);
     assert!(
-        junit.contains(r#"tests="11" failures="0""#) && junit.matches("<testcase ").count() == 11,
-        "{junit}"
+        output.status.success() && printed.contains("Passed 8 of 8") && printed.contains(words),
+        "{printed}"
     );
+}
+
+/// The example Raft node with the variables and the routes of the course's last chapter.
+#[test]
+fn a_node_of_the_raft_chapters_is_graded_with_one_flag() {
+    let routes = r#"        url = urlparse(target)
+        if url.path == "/debug":
+            state = {"nodeId": NAME, "state": self.role, "term": self.term, "leaderId": self.leader}
+            return 200, state | {"stateMachine": self.data}
+        if url.path.startswith("/kv"):
+            key = body["key"] if body else url.path.removeprefix("/kv/")
+            status, reply = self.on_key("PUT" if body else method, key, body and body["value"], True)
+            return {503: 500, 404: 200}.get(status, status), reply
+        if not url.path.startswith("/raft/"):
+            return 404, {}
+"#;
+    let changes = [
+        (
+            r#"[url for url in os.environ.get("PEERS""#,
+            r#"["http://" + url for url in os.environ.get("PEER_IDS""#,
+        ),
+        ("        url = urlparse(target)\n", routes),
+    ];
+    let source = changed(read("examples/raft/node.py"), &changes);
+    let (output, _) =
+        grade_source(&source, &["--api", "consensus", "--stage", "routes,replication,failover"]);
+    assert!(output.status.success(), "{}", told(&output));
+
+    let (output, _) = grade_source(&source, &[]);
+    let printed = told(&output);
+    assert!(printed.contains("needs --api consensus") && printed.contains("Skipped 7"), "{printed}");
 }
 
 /// A stage, words of its explanation, and the right and the wrong text of the example node.
@@ -113,7 +184,13 @@ fn each_planted_bug_fails_its_own_stage_and_no_earlier_one() {
     for bugs in BUGS.chunks(5) {
         std::thread::scope(|scope| {
             for (stage, words, right, wrong) in bugs {
-                scope.spawn(move || fails_at(stage, words, &[], &[(right, wrong)]));
+                let place = BUGS.iter().position(|bug| bug.0 == *stage).expect("it is listed");
+                let stages = BUGS[..=place].iter().map(|bug| bug.0).collect::<Vec<_>>().join(",");
+                scope.spawn(move || match *stage {
+                    // A leader that is left alone in an earlier stage shows this bug, too.
+                    "partition" => fails_at(stage, words, &["--stage", stage], &[(right, wrong)]),
+                    _ => fails_at(stage, words, &["--stage", &stages], &[(right, wrong)]),
+                });
             }
         });
     }
@@ -167,7 +244,7 @@ fn a_port_that_is_not_free_after_a_restart_is_explained() {
 #[test]
 fn a_failed_grading_fails_even_if_nobody_reads_its_output() {
     let dir = tempfile::tempdir().expect("a directory");
-    for format in ["text", "json", "junit"] {
+    for format in ["text", "json", "junit", "gradescope"] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
         let output = grader(dir.path(), &["--output", format], &["false"]).stdout(writer).output();
@@ -184,7 +261,7 @@ fn a_node_that_does_not_start_is_explained() {
         ("status, reply = 400,", "print('SyntaxError'); os._exit(1); _ =", "such as invalid JSON"),
         ("server.serve_forever()", "pass", "must keep running in the foreground"),
     ] {
-        let (output, _) = grade_changed(&[(right, wrong)], &[]);
+        let (output, _) = grade_changed(&[(right, wrong)], &["--stage", "routes"]);
         assert!(
             output.status.code() == Some(1) && told(&output).contains(words),
             "{words}: {}",

@@ -1,59 +1,20 @@
 //! One run of the student's command, and the explanation if it does not start.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
-use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
-use super::excerpt;
-
-/// The end of a node's output that is kept, and the part of it that a finding shows.
-const OUTPUT_BYTES: usize = 16 * 1024;
-const LAST_LINES: usize = 8;
-const LINE_CHARS: usize = 200;
-
-/// The end of a node's standard output and standard error, over all its runs. Clones share it.
-#[derive(Clone, Default)]
-pub struct Output(Arc<Mutex<VecDeque<u8>>>);
-
-impl Output {
-    pub fn add(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock();
-        kept.extend(bytes);
-        let surplus = kept.len().saturating_sub(OUTPUT_BYTES);
-        kept.drain(..surplus);
-    }
-
-    pub fn text(&self) -> String {
-        String::from_utf8_lossy(self.0.lock().make_contiguous()).into_owned()
-    }
-
-    /// Equal lines count as one, so that a chatty node does not hide its last words.
-    pub fn last_lines(&self) -> Vec<String> {
-        let text = self.text();
-        let mut seen = BTreeSet::from([""]);
-        let lines = text.lines().rev().map(str::trim_end).filter(|line| seen.insert(line)).take(LAST_LINES);
-        let mut lines: Vec<String> = lines.map(|line| excerpt(line, LINE_CHARS)).collect();
-        lines.reverse();
-        lines
-    }
-
-    async fn collect(self, mut pipe: Receiver) {
-        let mut buffer = [0; 8192];
-        while let Ok(read @ 1..) = pipe.read(&mut buffer).await {
-            self.add(&buffer[..read]);
-        }
-    }
-}
+use super::output::Output;
 
 /// The command and everything that it starts are killed when this is dropped, or when the grader is killed.
 pub struct Process {
@@ -62,7 +23,12 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn start(command: &[OsString], env: &[(&str, OsString)], output: &Output) -> io::Result<Self> {
+    pub fn start(
+        command: &[OsString],
+        directory: &Path,
+        env: &[(&str, OsString)],
+        output: &Output,
+    ) -> io::Result<Self> {
         let (program, arguments) = command.split_first().ok_or(ErrorKind::InvalidInput)?;
         let mut guard = Guard::start(Duration::from_secs(1))?;
         let (reader, writer) = io::pipe()?;
@@ -70,6 +36,7 @@ impl Process {
 
         let mut command = Command::new(program);
         command.args(arguments).envs(env.iter().cloned()).envs([guard.variable()]).process_group(0);
+        command.current_dir(directory).env("PWD", directory);
         let child = match command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn() {
             Ok(child) => child,
             Err(error) => {
@@ -79,17 +46,49 @@ impl Process {
         };
 
         guard.watch(Pid::from_child(&child));
-        tokio::spawn(output.clone().collect(reader));
+        output.begin_run();
+        tokio::spawn(collect(reader, output.clone()));
         Ok(Self { child, guard: Some(guard) })
     }
 
-    /// Signals the command and its descendants, which may have groups of their own.
+    /// The descendants of the command may have groups of their own.
+    fn groups(&self) -> Vec<Pid> {
+        std::iter::once(Pid::from_child(&self.child))
+            .chain(self.guard.iter().flat_map(Guard::groups))
+            .collect()
+    }
+
     pub fn signal(&self, signal: Signal) {
-        let others = self.guard.iter().flat_map(Guard::groups);
-        for group in std::iter::once(Pid::from_child(&self.child)).chain(others) {
+        // The search for other groups takes a while, and the node should not run on meanwhile.
+        let own = Pid::from_child(&self.child);
+        let _ = kill_process_group(own, signal);
+        for group in self.groups().into_iter().filter(|group| *group != own) {
             // A group may have ended since it was found.
             let _ = kill_process_group(group, signal);
         }
+    }
+
+    /// The TCP ports on which the command and its descendants listen. Only Linux tells them.
+    pub fn listening_ports(&self) -> BTreeSet<u16> {
+        const LISTENING: &str = "0A";
+        let groups = self.groups();
+        let is_ours =
+            |entry: &fs::DirEntry| group_of(&entry.path()).is_some_and(|group| groups.contains(&group));
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter(is_ours);
+        let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd"))).flatten().flatten();
+        let files: BTreeSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
+
+        let tables =
+            ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
+        let port_of = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, local, _, LISTENING, _, _, _, _, _, inode, ..]
+                if files.contains(Path::new(&format!("socket:[{inode}]"))) =>
+            {
+                u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
+            }
+            _ => None,
+        };
+        tables.iter().flat_map(|table| table.lines()).filter_map(port_of).collect()
     }
 
     /// How the command has ended, if it has. It is not reaped, so its group's number stays reserved until the drop.
@@ -108,6 +107,21 @@ impl Drop for Process {
         // The command may have left its own group.
         let _ = self.child.kill().and_then(|()| self.child.wait());
         self.guard.take().into_iter().for_each(Guard::dismiss);
+    }
+}
+
+/// The group of the process with this directory in /proc. Kernel threads have none, which `getpgid` cannot express.
+fn group_of(process: &Path) -> Option<Pid> {
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    // The name of the program may contain anything. Its state and its parent follow.
+    let (_, fields) = stat.rsplit_once(')')?;
+    Pid::from_raw(fields.split_whitespace().nth(2)?.parse().ok().filter(|group| *group > 0)?)
+}
+
+async fn collect(mut pipe: Receiver, output: Output) {
+    let mut buffer = [0; 8192];
+    while let Ok(read @ 1..) = pipe.read(&mut buffer).await {
+        output.add(&buffer[..read]);
     }
 }
 
@@ -145,12 +159,14 @@ pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'st
         "taberror",
         "error ts",
         "could not compile",
+        "compilation failed",
+        "# command-line-arguments",
     ]) {
-        "The program has a syntax error, or does not compile. Its last lines name the place."
+        "The program has a syntax error, or does not compile. Its output names the place."
     } else if status.code() == Some(127) {
         "The shell did not find a program or an interpreter. Install it, or check PATH."
     } else if mentions(&["can't open file", "cannot find module", "no module named", "no such file"]) {
-        "A file or a module is missing. The command runs in the directory in which you started the grader."
+        "A file or a module is missing. The command runs in a copy of the directory in which you started the grader."
     } else if status.success() {
         "The command must keep running in the foreground. Check that it starts its server, and then waits."
     } else {

@@ -1,0 +1,174 @@
+//! One request of the grader and its reply, in terms that are the same for every API.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{excerpt, name};
+
+/// Enough of a reply to show the chapter's fields of `/status`.
+const REPLY_CHARS: usize = 110;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    Status,
+    /// From the node's own copy, which may be stale.
+    Read(String),
+    /// Of the newest value. The query asks for that, if the node offers several kinds of reads.
+    ReadNewest {
+        key: String,
+        query: &'static str,
+    },
+    /// The body should be JSON.
+    Put {
+        key: String,
+        body: String,
+    },
+    Delete(String),
+}
+
+impl Request {
+    /// Stages write only strings, because the Raft chapters store nothing else.
+    pub fn put(key: &str, value: &str) -> Self {
+        Self::Put { key: key.to_owned(), body: Value::from(value).to_string() }
+    }
+
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Status => None,
+            Self::Read(key) | Self::Delete(key) | Self::ReadNewest { key, .. } | Self::Put { key, .. } => {
+                Some(key)
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Follower,
+    Candidate,
+    Leader,
+}
+
+impl Role {
+    pub fn parse(word: &str) -> Option<Self> {
+        [Self::Follower, Self::Candidate, Self::Leader]
+            .into_iter()
+            .find(|it| it.word().eq_ignore_ascii_case(word))
+    }
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
+        }
+    }
+}
+
+/// The meaning of a reply. Each field is `None` if the reply does not have it.
+#[derive(Clone, Debug, Default)]
+pub struct Meaning {
+    pub node_id: Option<String>,
+    /// In a status, or beside a value.
+    pub role: Option<Role>,
+    pub term: Option<u64>,
+    /// As the node writes it, and as one of the three nodes.
+    pub leader_id: Option<String>,
+    pub leader: Option<usize>,
+    /// The result of a read: `Some(None)` for a missing key.
+    pub value: Option<Option<Value>>,
+}
+
+/// All times count from the start of the cluster.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub node: usize,
+    pub request: Request,
+    /// The method, the path and the body.
+    pub line: String,
+    pub began: Duration,
+    pub ended: Duration,
+    /// The status and the body, or the reason why there is no reply.
+    pub reply: Result<(u16, String), String>,
+    pub meaning: Meaning,
+}
+
+impl Call {
+    pub fn status(&self) -> Option<u16> {
+        self.reply.as_ref().ok().map(|(status, _)| *status)
+    }
+
+    pub fn is_success(&self) -> bool {
+        self.status().is_some_and(|status| (200..300).contains(&status))
+    }
+
+    pub fn leads(&self) -> bool {
+        self.meaning.role == Some(Role::Leader)
+    }
+
+    pub fn term(&self) -> Option<u64> {
+        self.meaning.term
+    }
+
+    /// For statuses: whether this node is in a later term than that one.
+    pub fn is_ahead_of(&self, other: &Call) -> bool {
+        self.term().zip(other.term()).is_some_and(|(own, its)| own > its)
+    }
+
+    pub fn value(&self) -> Option<Option<&Value>> {
+        self.meaning.value.as_ref().map(Option::as_ref)
+    }
+
+    /// The value that the key has after this call, as far as the call shows. `None` for a missing key.
+    pub fn resulting_value(&self) -> Option<Value> {
+        match &self.request {
+            Request::Put { body, .. } => serde_json::from_str(body).ok(),
+            _ => self.meaning.value.clone().flatten(),
+        }
+    }
+
+    /// The key of any request but a status.
+    pub fn key(&self) -> &str {
+        self.request.key().expect("a request for a key")
+    }
+
+    /// The reply as it came.
+    pub fn answer(&self) -> String {
+        match &self.reply {
+            Ok((status, body)) => {
+                let words: Vec<&str> = body.split_whitespace().collect();
+                format!("{status} {}", excerpt(&words.join(" "), REPLY_CHARS)).trim_end().to_owned()
+            }
+            Err(why) => format!("no reply ({why})"),
+        }
+    }
+
+    /// The part of the reply that matters.
+    pub fn summary(&self) -> String {
+        match (&self.request, self.status(), &self.meaning) {
+            (Request::Status, _, Meaning { role: Some(role), term: Some(term), leader_id, .. }) => {
+                format!("{} in term {term}, leader {}", role.word(), leader_id.as_deref().unwrap_or("none"))
+            }
+            (_, _, Meaning { value: Some(Some(value)), .. }) => {
+                format!("value {}", excerpt(&value.to_string(), 60))
+            }
+            (_, _, Meaning { value: Some(None), .. }) => "no such key".to_owned(),
+            (Request::Put { .. } | Request::Delete(_), Some(status), _) if self.is_success() => {
+                format!("{status}, acknowledged")
+            }
+            _ => self.answer(),
+        }
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A reply with all keys may not show the one that was asked for.
+        let is_cut = self.answer().ends_with('…') && self.value().is_some();
+        let answer = if is_cut { self.summary() } else { self.answer() };
+        write!(f, "{:>6.2} s  {} at {} -> {answer}", self.began.as_secs_f64(), self.line, name(self.node))
+    }
+}

@@ -1,0 +1,294 @@
+//! The processes of the student's nodes: how the grader starts, kills and freezes them. `requests` asks them.
+
+use std::cell::{Cell, RefCell};
+use std::ffi::OsString;
+use std::io;
+use std::net::TcpListener;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::http::connect;
+use super::network::Network;
+use super::output::Output;
+use super::process::{Process, explain_end, explain_spawn};
+use super::stages::{Flaw, Graded};
+use super::timeline::{Phase, Timeline};
+use super::workdir::{NodeDirectories, Workspace};
+use super::{Program, name};
+use crate::cluster::{BLOCK, reserve_block};
+
+/// The time between two checks of the processes, or of a port that is not open yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The time for the last output of a process to pass through its pipe.
+pub const OUTPUT_DELAY: Duration = Duration::from_millis(200);
+/// A command such as `go run` or `cargo run` first compiles the node.
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+/// The time for which a node may listen only on other ports, such as one for a debugger.
+const WRONG_PORT_TIMEOUT: Duration = Duration::from_secs(8);
+const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Node {
+    // The process must end before its directories are removed, and fields are dropped in their order.
+    process: RefCell<Option<Process>>,
+    directories: NodeDirectories,
+    port: u16,
+    /// The open ports of the links that lead to this node.
+    relays: RefCell<Vec<AbortOnDropHandle<()>>>,
+    output: Output,
+    /// True once it has opened its port, which shows that the program compiles.
+    has_listened: Cell<bool>,
+    is_frozen: Cell<bool>,
+}
+
+pub struct Cluster<'a> {
+    pub program: &'a Program,
+    nodes: Vec<Node>,
+    pub network: Network,
+    _reservation: TcpListener,
+    timeline: Timeline,
+    /// A failure of the grader itself, for which the student is not to blame.
+    pub own_error: RefCell<Option<io::Error>>,
+    /// The longest time that the nodes have taken to replace a leader that was killed.
+    pub failover: Cell<Option<Duration>>,
+    /// The nodes have agreed on a leader at least once.
+    pub has_agreed: Cell<bool>,
+}
+
+impl<'a> Cluster<'a> {
+    /// The nodes get the ports from `first_port` on, or else free ones.
+    pub fn new(
+        size: usize,
+        program: &'a Program,
+        workspace: &Workspace,
+        first_port: Option<u16>,
+    ) -> io::Result<Self> {
+        // Each node has a port, and so has each link.
+        assert!(size * size < BLOCK.into(), "{size} nodes need more ports than a block has");
+        let (block, _reservation) = reserve_block()?;
+        let ports: Vec<u16> = (first_port.unwrap_or(block)..).take(size).collect();
+
+        let node = |port: &u16| {
+            Ok(Node {
+                process: RefCell::default(),
+                directories: workspace.add_node()?,
+                port: *port,
+                relays: RefCell::default(),
+                output: Output::default(),
+                has_listened: Cell::new(false),
+                is_frozen: Cell::new(false),
+            })
+        };
+        let timeline = Timeline::new();
+        Ok(Self {
+            program,
+            nodes: ports.iter().map(node).collect::<io::Result<_>>()?,
+            network: Network::new(&ports, block + size as u16, &timeline),
+            _reservation,
+            timeline,
+            own_error: RefCell::default(),
+            failover: Cell::default(),
+            has_agreed: Cell::new(false),
+        })
+    }
+
+    pub fn size(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub fn all(&self) -> Vec<usize> {
+        (0..self.size()).collect()
+    }
+
+    pub fn others(&self, node: usize) -> Vec<usize> {
+        (0..self.size()).filter(|other| *other != node).collect()
+    }
+
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    pub fn port(&self, node: usize) -> u16 {
+        self.nodes[node].port
+    }
+
+    /// The lines of its output that best explain its state.
+    pub fn last_lines(&self, node: usize) -> Vec<String> {
+        let Node { output, has_listened, .. } = &self.nodes[node];
+        match self.exit_status(node) {
+            Some(_) => output.lines_of_failure(has_listened.get()),
+            None => output.last_lines(),
+        }
+    }
+
+    /// Whether the grader has started it, and not killed it since.
+    pub fn runs(&self, node: usize) -> bool {
+        self.nodes[node].process.borrow().is_some()
+    }
+
+    pub fn is_frozen(&self, node: usize) -> bool {
+        self.nodes[node].is_frozen.get()
+    }
+
+    /// Present if it has ended by itself.
+    pub fn exit_status(&self, node: usize) -> Option<ExitStatus> {
+        self.nodes[node].process.borrow().as_ref()?.ended()
+    }
+
+    /// Ends the stage with an error of the grader.
+    pub fn give_up(&self, error: io::Error) -> Box<Flaw> {
+        let flaw = Flaw::new("the grader works", error.to_string(), "");
+        self.own_error.replace(Some(error));
+        flaw
+    }
+
+    /// Starts the nodes that do not run, and waits until they listen.
+    pub async fn start_all(&self) -> Graded {
+        let down = self.all().into_iter().filter(|node| !self.runs(*node));
+        try_join_all(down.map(|node| self.start(node))).await.map(drop)
+    }
+
+    pub async fn start(&self, node: usize) -> Graded {
+        let this = &self.nodes[node];
+        let starting = async {
+            self.spawn(node).await?;
+            self.until_listening(node).await
+        };
+        starting.await.map_err(|flaw| flaw.fatal_if(!this.has_listened.get()))?;
+        this.has_listened.set(true);
+        Ok(())
+    }
+
+    pub async fn spawn(&self, node: usize) -> Graded {
+        let this = &self.nodes[node];
+        assert!(!self.runs(node), "a node is started once");
+        self.timeline.note_fault(format!("{} starts", name(node)));
+
+        // The relays of its last run hold their ports until their tasks have ended.
+        drop(futures::future::join_all(this.relays.take()).await);
+        // The node may speak as soon as it listens, and must then be reachable for the answer.
+        for link in self.network.links().iter().filter(|link| link.to == node) {
+            let relay = link.open().await.map_err(|error| self.give_up(error))?;
+            this.relays.borrow_mut().push(relay);
+        }
+
+        let command = &self.program.command;
+        let started = Process::start(command, &this.directories.work, &self.environment(node), &this.output);
+        let process = started.map_err(|error| {
+            let program = command[0].to_string_lossy();
+            Flaw::new(
+                "the command starts",
+                format!("cannot run {program}: {error}"),
+                explain_spawn(&program, &error),
+            )
+        })?;
+        this.process.replace(Some(process));
+        Ok(())
+    }
+
+    async fn until_listening(&self, node: usize) -> Graded {
+        let this = &self.nodes[node];
+        let expected = format!("{} accepts connections on port {}", name(node), this.port);
+        let began = Instant::now();
+        let mut next_search = began + WRONG_PORT_INTERVAL;
+        let mut elsewhere_since = None;
+
+        while connect(this.port).await.is_err() {
+            if Instant::now() >= next_search {
+                next_search = Instant::now() + WRONG_PORT_INTERVAL;
+                let ports = this.process.borrow().as_ref().map(Process::listening_ports).unwrap_or_default();
+                elsewhere_since = ports.first().map(|_| elsewhere_since.unwrap_or_else(Instant::now));
+                if let Some(port) = ports.first()
+                    && elsewhere_since.is_some_and(|since| since.elapsed() >= WRONG_PORT_TIMEOUT)
+                {
+                    let hint = "It listens on the wrong port or address. Read the variable PORT, which differs for each node, and listen on 127.0.0.1 or 0.0.0.0.";
+                    return Err(Flaw::new(expected, format!("it listens elsewhere, on port {port}"), hint)
+                        .about(node));
+                }
+            }
+            if began.elapsed() > START_TIMEOUT {
+                let happened = format!("it runs, but nothing listens there after {START_TIMEOUT:?}");
+                let hint = "Check that it starts its server, on the port in the variable PORT. If it takes that long to compile, build it before the grading.";
+                return Err(Flaw::new(expected, happened, hint).about(node));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn environment(&self, node: usize) -> Vec<(&'static str, OsString)> {
+        let Program { api, election, .. } = self.program;
+        let links = self.network.links().iter().filter(|link| link.from == node);
+        let peers: Vec<(usize, u16)> = links.map(|link| (link.to, link.port)).collect();
+        let names: Vec<String> = peers.iter().map(|(peer, _)| name(*peer)).collect();
+
+        let texts = [
+            ("NODE_ID", api.node_id(node)),
+            ("PORT", self.port(node).to_string()),
+            // Python would keep its last lines in a buffer, and a proxy for the web would get the peers' messages.
+            ("PYTHONUNBUFFERED", "1".to_owned()),
+            ("no_proxy", "127.0.0.1".to_owned()),
+            ("NO_PROXY", "127.0.0.1".to_owned()),
+            // `bellwether serve` would otherwise find a way around a link that is cut.
+            ("BELLWETHER_PEER_IDS", names.join(",")),
+            ("BELLWETHER_ELECTION", election.as_str().to_owned()),
+        ];
+        let texts = texts.into_iter().chain(api.peers(&peers)).map(|(name, text)| (name, text.into()));
+        texts.chain([("DATA_DIR", self.nodes[node].directories.data.clone().into())]).collect()
+    }
+
+    /// Returns when a node has ended by itself.
+    pub async fn until_crash(&self) -> usize {
+        loop {
+            if let Some(node) = self.all().into_iter().find(|node| self.exit_status(*node).is_some()) {
+                return node;
+            }
+            sleep(POLL_INTERVAL * 5).await;
+        }
+    }
+
+    pub async fn explain_crash(&self, node: usize) -> Box<Flaw> {
+        let status = self.exit_status(node).expect("it has ended");
+        self.timeline.note_fault(format!("{} ends by itself", name(node)));
+        self.timeline.note_phase(node, Phase::Down);
+        sleep(OUTPUT_DELAY).await;
+
+        let Node { output, has_listened, .. } = &self.nodes[node];
+        let hint = explain_end(status, &output.text(), has_listened.get());
+        let flaw = Flaw::new(format!("{} keeps running", name(node)), format!("it ended ({status})"), hint);
+        flaw.about(node).fatal_if(!has_listened.get())
+    }
+
+    /// Kills a node as a crash would.
+    pub fn kill(&self, node: usize) {
+        let this = &self.nodes[node];
+        drop(this.process.take());
+        this.is_frozen.set(false);
+        this.relays.borrow().iter().for_each(AbortOnDropHandle::abort);
+        this.output.add(b"\n[killed by the grader]\n");
+        self.timeline.note_fault(format!("{} is killed", name(node)));
+        self.timeline.note_phase(node, Phase::Down);
+    }
+
+    pub fn freeze(&self, node: usize) {
+        self.signal(node, Signal::STOP);
+        if self.is_frozen(node) {
+            self.timeline.note_phase(node, Phase::Frozen);
+        }
+    }
+
+    pub fn thaw(&self, node: usize) {
+        self.signal(node, Signal::CONT);
+    }
+
+    fn signal(&self, node: usize, signal: Signal) {
+        if let Some(process) = &*self.nodes[node].process.borrow() {
+            process.signal(signal);
+            self.nodes[node].is_frozen.set(signal == Signal::STOP);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Grades a student's own node from outside: any command that speaks the HTTP API of one of the course's chapters.
+//!
+//! Three copies of the command run as a `cluster`, with a relay on each link of their `network`, which can cut, delay
+//! or hold what passes. The `stages` use only the status and the keys (`api`), so the nodes may send each other whatever
+//! they like. Everything that happens goes into a `timeline`. A stage that fails returns a [`Finding`] with the
+//! requests that prove it, and `page` draws the timeline around them.
+//!
+//! Two rules keep a correct node from failing. A stage waits for a result much longer than a correct node needs, so
+//! only a faulty node is slow to grade. And it fails a node only for what clients can see, such as a lost write. The
+//! situation that leads there is an attempt, and a node that avoids it passes.
+//!
+//! [`live`] runs the same cluster for a student who wants to break it by hand.
+
+mod api;
+mod call;
+mod cluster;
+mod http;
+pub mod live;
+mod network;
+mod output;
+mod page;
+mod process;
+mod report;
+mod requests;
+mod stages;
+mod timeline;
+mod workdir;
+
+use std::ffi::OsString;
+use std::io;
+use std::time::Duration;
+
+use bellwether_base::types::ElectionPolicy;
+use tokio::time::Instant;
+
+pub use self::api::Api;
+use self::cluster::Cluster;
+pub use self::report::{Finding, Level, Outcome, Report, StageReport};
+use self::stages::{Coverage, Flaw};
+pub use self::stages::{Part, STAGES, Stage};
+use self::workdir::Workspace;
+
+/// A student's node.
+pub struct Program {
+    /// The program and its arguments.
+    pub command: Vec<OsString>,
+    pub api: Api,
+    /// The policy by which the node promises to choose its leader. Under `Raft`, any node may win.
+    pub election: ElectionPolicy,
+    /// The node's shortest election timeout, from which all waits follow.
+    pub timeout: Duration,
+}
+
+/// What to grade, and how.
+pub struct Options {
+    pub program: Program,
+    pub stages: Vec<&'static Stage>,
+    /// The stages of the chapter demand only what its own code does: no deletes on followers, and no catching up.
+    pub is_chapter_only: bool,
+    /// Whether an extra stage must pass like any other.
+    pub requires_extras: bool,
+    pub seed: u64,
+}
+
+/// Is told what the grader does.
+pub trait Audience {
+    /// The stage now waits for this.
+    fn waits(&self, stage: &Stage, what: &str);
+    fn ended(&self, report: &StageReport);
+}
+
+/// Runs all stages whose result can mean something. An error is the grader's own, such as a lack of ports. All of the
+/// student's processes end when the future does, or is dropped.
+pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Report> {
+    let workspace = Workspace::of_current_directory()?;
+    let mut grader = Grader { options, audience, workspace: &workspace, cluster: None, is_hopeless: false };
+
+    let mut reports: Vec<StageReport> = Vec::new();
+    for stage in options.stages.iter().copied() {
+        let has_failed = |name| reports.iter().any(|it| it.name == name && it.outcome == Outcome::Failed);
+        if grader.is_hopeless || stage.needs.is_some_and(has_failed) {
+            reports.push(StageReport::skipped(stage, options));
+            continue;
+        }
+        let report = grader.run(stage).await?;
+        audience.ended(&report);
+        reports.push(report);
+    }
+    Ok(Report::new(options, reports))
+}
+
+struct Grader<'a> {
+    options: &'a Options,
+    audience: &'a dyn Audience,
+    workspace: &'a Workspace,
+    /// The cluster that the last stage has left in order.
+    cluster: Option<Cluster<'a>>,
+    /// The nodes do not even start or elect a first leader, which every stage needs.
+    is_hopeless: bool,
+}
+
+impl<'a> Grader<'a> {
+    async fn run(&mut self, stage: &'static Stage) -> io::Result<StageReport> {
+        let began = Instant::now();
+        let mut cluster = self.cluster_for(stage)?;
+        let mut result = self.attempt(stage, &cluster).await?;
+        // A busy machine can cause an election in a correct cluster, but hardly each time at the same step.
+        for _ in 0..stages::REPETITIONS_BY_CHANCE {
+            if result.as_ref().is_err_and(|flaw| flaw.may_be_chance) {
+                drop(cluster);
+                cluster = self.cluster_for(stage)?;
+                result = self.attempt(stage, &cluster).await?;
+            }
+        }
+
+        let diagram =
+            page::diagram(&cluster.timeline().take(), cluster.size(), result.as_ref().err().map(Box::as_ref));
+        let mut report = StageReport::passed(stage, self.options, began.elapsed(), diagram);
+        match result {
+            Ok(coverage) => {
+                report.is_untested = coverage == Coverage::Untested;
+                self.cluster = Some(cluster);
+            }
+            Err(flaw) => {
+                self.is_hopeless = flaw.is_fatal;
+                report.outcome = Outcome::Failed;
+                report.finding = Some(Finding::new(stage, *flaw, &cluster));
+            }
+        }
+        Ok(report)
+    }
+
+    /// The early stages share a cluster, because each first election takes a whole timeout. A stage on Raft's safety
+    /// gets a new one, so that it is not blamed for damage that an earlier one has left unnoticed.
+    fn cluster_for(&mut self, stage: &Stage) -> io::Result<Cluster<'a>> {
+        let size = stage.nodes(self.options.program.api);
+        match self.cluster.take().filter(|cluster| cluster.size() == size && stage.part != Part::Raft) {
+            Some(cluster) => Ok(cluster),
+            None => Cluster::new(size, &self.options.program, self.workspace, None),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        stage: &'static Stage,
+        cluster: &Cluster<'_>,
+    ) -> io::Result<Result<Coverage, Box<Flaw>>> {
+        let tell = |what: &str| self.audience.waits(stage, what);
+        stages::attempt(stage, cluster, self.options, &tell).await
+    }
+}
+
+/// The name of a node in all texts. Nodes are numbered from 0 here.
+fn name(node: usize) -> String {
+    format!("node-{}", node + 1)
+}
+
+/// The beginning of a text of the student's node.
+fn excerpt(text: &str, chars: usize) -> String {
+    match text.char_indices().nth(chars) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}

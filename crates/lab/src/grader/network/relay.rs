@@ -1,0 +1,273 @@
+//! The link from one node to another: a port that passes on all bytes, whatever their protocol.
+//!
+//! A link that is cut swallows everything, as a broken network does, so the sender learns of it only by a timeout. Bytes
+//! that are held arrive later, even if their sender has given up, and other connections overtake them. The port is open
+//! only while the receiver runs, so a dead node refuses connections, as it would without a relay.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::Ipv4Addr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::super::http::connect;
+use super::super::timeline::Timeline;
+use super::transcript::{Place, Transcript};
+
+const CHUNK_BYTES: usize = 16 * 1024;
+/// Limit of waiting chunks in one direction of a connection. Beyond it, the sender waits.
+const MAX_CHUNKS: usize = 256;
+/// Limit of connections on one link, so that a node that leaks them cannot use up the grader's files. The
+/// oldest one is closed.
+const MAX_CONNECTIONS: usize = 64;
+/// The pause after a failed attempt to accept.
+const ACCEPT_RETRY: Duration = Duration::from_millis(10);
+/// Some servers drop a request whose connection has ended, so the end follows a late request only after this time.
+const LATE_END: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Call,
+    Reply,
+}
+
+/// The faults of a link. A cut and a delay apply to both directions of its connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rule {
+    pub is_cut: bool,
+    pub delay: Duration,
+    /// For each direction: bytes that were sent in this span wait until the rule changes.
+    pub holds: [Range<Duration>; 2],
+}
+
+impl Rule {
+    pub fn cut_if(is_cut: bool) -> Self {
+        Self { is_cut, ..Self::default() }
+    }
+
+    pub fn holding(direction: Direction, span: Range<Duration>) -> Self {
+        let mut rule = Self::default();
+        rule.holds[direction as usize] = span;
+        rule
+    }
+}
+
+pub struct Link {
+    pub from: usize,
+    pub to: usize,
+    /// The port in the sender's `PEERS`.
+    pub port: u16,
+    relay: Relay,
+    /// They outlive the open port, so that a held call can reach the receiver after its restart.
+    connections: Arc<Mutex<VecDeque<AbortOnDropHandle<io::Result<()>>>>>,
+}
+
+impl Link {
+    /// `target` is the receiver's own port.
+    pub fn new(from: usize, to: usize, port: u16, target: u16, timeline: Timeline) -> Self {
+        let relay = Relay {
+            from,
+            to,
+            target,
+            rule: watch::Sender::default(),
+            last_sent: watch::Sender::default(),
+            timeline,
+        };
+        Self { from, to, port, relay, connections: Arc::default() }
+    }
+
+    pub fn rule(&self) -> Rule {
+        self.relay.rule.borrow().clone()
+    }
+
+    pub fn change(&self, change: impl FnOnce(&mut Rule)) {
+        self.relay.rule.send_modify(change);
+    }
+
+    /// Holds the bytes of this span, and releases all others.
+    pub fn hold(&self, direction: Direction, span: Range<Duration>) {
+        self.change(|rule| rule.holds[direction as usize] = span);
+    }
+
+    pub fn release(&self, direction: Direction) {
+        self.hold(direction, Range::default());
+    }
+
+    /// Returns when bytes have been sent after this time, unless the link was cut.
+    pub async fn until_sent(&self, direction: Direction, after: Duration) {
+        let mut last_sent = self.relay.last_sent.subscribe();
+        let sent = last_sent.wait_for(|last| last[direction as usize] >= after).await.map(drop);
+        sent.expect("the link has the sender");
+    }
+
+    /// Opens the port, until the result is dropped.
+    pub async fn open(&self) -> io::Result<AbortOnDropHandle<()>> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, self.port)).await?;
+        let relay = self.relay.clone();
+        let connections = self.connections.clone();
+        Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+            loop {
+                // After an error, the caller has given up already, or files are short for a moment.
+                let Ok((caller, _)) = listener.accept().await else {
+                    sleep(ACCEPT_RETRY).await;
+                    continue;
+                };
+                let mut connections = connections.lock();
+                connections.retain(|connection| !connection.is_finished());
+                connections.truncate(MAX_CONNECTIONS - 1);
+                connections.push_front(AbortOnDropHandle::new(tokio::spawn(relay.clone().carry(caller))));
+            }
+        })))
+    }
+}
+
+/// The part of a link that its connections share.
+#[derive(Clone)]
+struct Relay {
+    from: usize,
+    to: usize,
+    target: u16,
+    rule: watch::Sender<Rule>,
+    last_sent: watch::Sender<[Duration; 2]>,
+    timeline: Timeline,
+}
+
+struct Chunk {
+    bytes: Vec<u8>,
+    sent: Duration,
+    /// The end of the delay that the link had when it was sent.
+    due: Duration,
+    place: Place,
+}
+
+impl Relay {
+    /// Carries one connection. An error only means that one of the nodes has ended it.
+    async fn carry(self, mut caller: TcpStream) -> io::Result<()> {
+        caller.set_nodelay(true)?;
+        let transcript = Transcript::new(self.from, self.to, self.timeline.clone());
+        let mut called = None;
+        tokio::select! { biased;
+            () = self.until_rule(|rule| rule.is_cut) => {}
+            passed = self.pass(&mut caller, &mut called, &transcript) => return passed,
+        }
+
+        // The connection has lost bytes, so it ends with the cut instead of going on with a gap.
+        let swallowing_replies = async {
+            match &mut called {
+                Some(called) => swallow(Direction::Reply, called, &transcript).await,
+                None => Ok(()),
+            }
+        };
+        let swallowing =
+            async { tokio::join!(swallow(Direction::Call, &mut caller, &transcript), swallowing_replies) };
+        tokio::select! { biased;
+            () = self.until_rule(|rule| !rule.is_cut) => Ok(()),
+            (sent, _) = swallowing => sent,
+        }
+    }
+
+    async fn pass(
+        &self,
+        caller: &mut TcpStream,
+        called: &mut Option<TcpStream>,
+        transcript: &Transcript,
+    ) -> io::Result<()> {
+        let (caller_in, caller_out) = caller.split();
+        let (call_sender, mut calls) = mpsc::channel(MAX_CHUNKS);
+        let (reply_sender, replies) = mpsc::channel(MAX_CHUNKS);
+
+        let delivering = async {
+            // A held call gets its connection only when it arrives, because an idle one blocks a server with one thread.
+            let first = tokio::select! { biased;
+                () = self.until_rule(|rule| rule.holds[Direction::Call as usize].is_empty()) => None,
+                first = calls.recv() => first,
+            };
+            if let Some(first) = &first {
+                self.until_due(Direction::Call, first).await;
+            }
+
+            // A receiver that is still starting must not keep the caller waiting, or two such nodes would wait for each other.
+            let (called_in, called_out) = called.insert(connect(self.target).await?).split();
+            tokio::try_join!(
+                self.write(Direction::Call, first, calls, called_out, transcript),
+                self.read(Direction::Reply, called_in, reply_sender, transcript),
+                self.write(Direction::Reply, None, replies, caller_out, transcript),
+            )
+        };
+        tokio::try_join!(self.read(Direction::Call, caller_in, call_sender, transcript), delivering).map(drop)
+    }
+
+    async fn read(
+        &self,
+        direction: Direction,
+        mut input: impl AsyncRead + Unpin,
+        chunks: mpsc::Sender<Chunk>,
+        transcript: &Transcript,
+    ) -> io::Result<()> {
+        // Bytes that a node has sent before it reset the connection still arrive.
+        while let Ok(Some(bytes)) = next_chunk(&mut input).await {
+            let sent = self.timeline.now();
+            let due = sent + self.rule.borrow().delay;
+            let place = transcript.note_sent(direction, &bytes);
+            self.last_sent.send_modify(|last| last[direction as usize] = sent);
+            if chunks.send(Chunk { bytes, sent, due, place }).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes `first` and then all other chunks of one direction in their order, each when it is due.
+    async fn write(
+        &self,
+        direction: Direction,
+        mut first: Option<Chunk>,
+        mut chunks: mpsc::Receiver<Chunk>,
+        mut output: impl AsyncWrite + Unpin,
+        transcript: &Transcript,
+    ) -> io::Result<()> {
+        let was_held = first.is_some();
+        while let Some(chunk) = if first.is_some() { first.take() } else { chunks.recv().await } {
+            self.until_due(direction, &chunk).await;
+            output.write_all(&chunk.bytes).await?;
+            transcript.note_arrival(chunk.place);
+        }
+        if was_held {
+            sleep(LATE_END).await;
+        }
+        output.shutdown().await
+    }
+
+    async fn until_due(&self, direction: Direction, chunk: &Chunk) {
+        let rest = chunk.due.saturating_sub(self.timeline.now());
+        if !rest.is_zero() {
+            sleep(rest).await;
+        }
+        self.until_rule(|rule| !rule.holds[direction as usize].contains(&chunk.sent)).await;
+    }
+
+    async fn until_rule(&self, holds: impl Fn(&Rule) -> bool) {
+        let found = self.rule.subscribe().wait_for(holds).await.map(drop);
+        found.expect("the relay has the sender");
+    }
+}
+
+async fn swallow(direction: Direction, input: &mut TcpStream, transcript: &Transcript) -> io::Result<()> {
+    while let Some(bytes) = next_chunk(input).await? {
+        transcript.note_sent(direction, &bytes);
+    }
+    Ok(())
+}
+
+async fn next_chunk(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Vec<u8>>> {
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+    Ok((input.read_buf(&mut chunk).await? > 0).then_some(chunk))
+}

@@ -1,0 +1,85 @@
+//! The result of a grading as a web page, with a space-time diagram of each stage.
+//!
+//! `label` shortens a message, `rows` chooses and orders what is shown, and `svg` draws it. The page has no scripts,
+//! and all of the student's text passes through [`escape`].
+
+pub mod label;
+mod rows;
+mod svg;
+
+use super::report::{Outcome, Report, StageReport};
+use super::stages::Flaw;
+use super::timeline::Events;
+
+const STYLE: &str = include_str!("style.css");
+
+/// Makes any text safe as the content or a quoted attribute of HTML, SVG and XML.
+pub fn escape(text: &str) -> String {
+    let escape = |c: char| match c {
+        '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
+        '\n' | '\t' => c.to_string(),
+        // XML has no way to write these.
+        _ if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => format!("\\u{:04x}", u32::from(c)),
+        _ => c.to_string(),
+    };
+    text.replace("\r\n", "\n").chars().map(escape).collect()
+}
+
+/// The diagram of one stage. Its box begins scrolled to the end, where the contradiction is.
+pub fn diagram(events: &Events, nodes: usize, flaw: Option<&Flaw>) -> String {
+    let rows = rows::arrange(events, flaw.map_or(&[], |flaw| &flaw.evidence));
+    let (head, body) = (svg::head(nodes), svg::body(&rows, nodes));
+    format!(
+        r#"<div class="diagram">{head}<div class="scroll" tabindex="0" role="region" aria-label="Space-time diagram">{body}</div></div>"#
+    )
+}
+
+pub fn page(report: &Report) -> String {
+    let command = escape(&report.command.join(" "));
+    let verdict = if report.passed { "passed" } else { "failed" };
+    let (score, max_score, seed) = (report.score(), report.max_score(), report.seed);
+
+    // The first failure is what the student has come for.
+    let mut stages: Vec<&StageReport> = report.stages.iter().collect();
+    stages.sort_by_key(|stage| !stage.is_failure());
+    let stages: String = stages.into_iter().map(section).collect();
+    format!(
+        r#"<!doctype html>
+<html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+<title>Grading {verdict}: {command}</title><style>{STYLE}</style></head>
+<body><header><h1>Grading {verdict}: {score} of {max_score} stages</h1><p><code>{command}</code>, with seed {seed}</p></header>
+{stages}</body></html>
+"#
+    )
+}
+
+const LEGEND: &str = r#"<p class="legend">Scroll up for earlier events; time is not to scale, and repeated messages are left out. Point at an arrow for its text.
+A lane shows a <span class="leader">leader</span>, <span class="candidate">candidate</span> or <span class="follower">follower</span>, and each term has its own colour.
+<span class="call">Clients</span>, <span class="vote">votes</span>, <span class="late">late</span> and <span class="lost">lost</span> messages,
+<span class="proof">the evidence</span>, <span class="contradiction">the contradiction</span>.</p>"#;
+
+fn section(stage: &StageReport) -> String {
+    let title = format!("{}. {}: {}", stage.number, stage.name, escape(stage.title));
+    let diagram = &stage.diagram;
+    match (&stage.finding, stage.outcome) {
+        (Some(finding), _) => {
+            let (open, word) = if stage.counts { (" open", "failed") } else { ("", "extra, not passed") };
+            let [expected, happened, hint, details] =
+                [&finding.expected, &finding.happened, &finding.hint, &finding.details()]
+                    .map(|text| escape(text));
+            format!(
+                "<details{open}><summary class=\"failed\"><b>{word}</b> {title}</summary><dl><dt>Expected<dd>{expected}<dt>Happened<dd>{happened}<dt>Hint<dd>{hint} ({})</dl>{diagram}{LEGEND}<pre>{}</pre></details>\n",
+                finding.section,
+                details.trim()
+            )
+        }
+        (None, Outcome::Skipped) => format!("<p class=\"skipped\">skipped {title}</p>\n"),
+        (None, _) => {
+            let note = if stage.is_untested { StageReport::UNTESTED } else { "" };
+            format!(
+                "<details><summary class=\"passed\"><b>passed</b> {title} <i>{note}</i></summary>{diagram}{LEGEND}</details>\n"
+            )
+        }
+    }
+}

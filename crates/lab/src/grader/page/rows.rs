@@ -1,0 +1,209 @@
+//! Chooses the events of a diagram, and gives each a row.
+//!
+//! An election takes milliseconds and the wait for it seconds, so time is not to scale. A reply stands directly below
+//! its request, unless it came much later. A message that says nothing new since the last fault is left out.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::super::call::{Call, Role};
+use super::super::timeline::{Change, Events, Exchange, Message, Phase};
+use super::label::{is_vote, label, text};
+
+/// A message or a reply that takes no longer is drawn as if it took no time.
+const PROMPT: Duration = Duration::from_millis(30);
+/// Limits of one diagram. The last ones stay.
+const MAX_EXCHANGES: usize = 200;
+const MAX_CALLS: usize = 60;
+
+/// `None` is the client.
+pub type Lane = Option<usize>;
+
+pub struct Arrow {
+    pub from: Lane,
+    pub to: Lane,
+    pub class: &'static str,
+    pub label: String,
+    /// The longer text, for the pointer.
+    pub title: String,
+    pub is_lost: bool,
+    /// The id of the rows that belong together: the sending and the arrival of a late message, and its reply.
+    pub exchange: usize,
+    pub is_reply: bool,
+}
+
+pub enum Content {
+    Fault(String),
+    Phase(usize, Phase),
+    /// A message that is sent and arrives in this row, or is lost.
+    Arrow(Arrow),
+    /// A late message leaves, and arrives in a later row.
+    Departure(Arrow),
+    Arrival(Arrow),
+}
+
+pub struct Row {
+    pub at: Duration,
+    pub content: Content,
+}
+
+/// The last of the `evidence` is the contradiction, and ends the diagram.
+pub fn arrange(events: &Events, evidence: &[Call]) -> Vec<Row> {
+    let end = evidence.iter().map(|call| call.ended).max().unwrap_or(Duration::MAX);
+    let exchanges = telling_exchanges(events, end);
+    let mut rows: Vec<Row> = Vec::new();
+
+    rows.extend(
+        events.faults.iter().map(|(at, text)| Row { at: *at, content: Content::Fault(text.clone()) }),
+    );
+    let changes = telling_changes(events, &exchanges);
+    rows.extend(
+        changes.map(|change| Row { at: change.at, content: Content::Phase(change.node, change.phase) }),
+    );
+    for exchange in exchanges {
+        add_exchange(exchange, events, &mut rows);
+    }
+
+    let is_evidence = |call: &&Call| evidence.iter().any(|it| (it.began, it.node) == (call.began, call.node));
+    let others: Vec<&Call> = events.calls.iter().filter(|call| !is_evidence(call)).collect();
+    for call in &others[others.len().saturating_sub(MAX_CALLS)..] {
+        add_call(call, "call", &mut rows);
+    }
+    for (place, call) in evidence.iter().enumerate() {
+        add_call(call, if place + 1 == evidence.len() { "contradiction" } else { "proof" }, &mut rows);
+    }
+
+    // The sort is stable, so a prompt reply stays below its request.
+    rows.retain(|row| row.at <= end);
+    rows.sort_by_key(|row| row.at);
+    rows
+}
+
+fn add_call(call: &Call, class: &'static str, rows: &mut Vec<Row>) {
+    let exchange = rows.len();
+    let arrow = |from, to, label, title, is_reply| Arrow {
+        from,
+        to,
+        class,
+        label,
+        title,
+        is_lost: false,
+        exchange,
+        is_reply,
+    };
+    let request = arrow(None, Some(call.node), call.line.clone(), call.line.clone(), false);
+    let reply = Arrow {
+        is_lost: call.reply.is_err(),
+        ..arrow(Some(call.node), None, call.summary(), call.answer(), true)
+    };
+
+    // A read shows the state at its end, and the reply to a write follows the messages that it has waited for.
+    let is_write = call.line.split(' ').next() != Some("GET");
+    let began = if is_write || call.ended - call.began > PROMPT { call.began } else { call.ended };
+    rows.push(Row { at: began, content: Content::Arrow(request) });
+    rows.push(Row { at: call.ended, content: Content::Arrow(reply) });
+}
+
+fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
+    let id = rows.len();
+    let is_about_votes = is_vote(&label(&exchange.request.bytes, &events.keys));
+    let mut last_row: Option<(Duration, Duration)> = None;
+
+    for (message, is_reply) in [(Some(&exchange.request), false), (exchange.reply.as_ref(), true)] {
+        let Some(message) = message else { continue };
+        let (from, to) = if is_reply { (exchange.to, exchange.from) } else { (exchange.from, exchange.to) };
+        let arrow = |class| Arrow {
+            from: Some(from),
+            to: Some(to),
+            class,
+            label: label(&message.bytes, &events.keys),
+            title: text(&message.bytes).unwrap_or_default(),
+            is_lost: message.arrived.is_none(),
+            exchange: id,
+            is_reply,
+        };
+
+        let follows_at_once = last_row.filter(|(_, real)| message.sent.saturating_sub(*real) < PROMPT);
+        let at = follows_at_once.map_or(message.sent, |(row, _)| row);
+        last_row = match message.arrived {
+            Some(arrived) if is_late(message) => {
+                rows.push(Row { at, content: Content::Departure(arrow("late")) });
+                rows.push(Row { at: arrived, content: Content::Arrival(arrow("late")) });
+                Some((arrived, arrived))
+            }
+            Some(arrived) => {
+                rows.push(Row {
+                    at,
+                    content: Content::Arrow(arrow(if is_about_votes { "vote" } else { "message" })),
+                });
+                Some((at, arrived))
+            }
+            None => {
+                rows.push(Row { at, content: Content::Arrow(arrow("lost")) });
+                None
+            }
+        };
+    }
+}
+
+fn is_late(message: &Message) -> bool {
+    message.arrived.is_some_and(|arrived| arrived - message.sent > PROMPT * 2)
+}
+
+/// The first exchange of each kind on each link since the last fault, and every vote that has arrived.
+fn telling_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
+    let mut seen = BTreeSet::new();
+    let mut kept = Vec::new();
+    for exchange in events.exchanges.iter().filter(|exchange| exchange.request.sent <= end) {
+        let Exchange { from, to, request, reply, .. } = exchange;
+        let faults_before = events.faults.partition_point(|(at, _)| *at <= request.sent);
+        let has_arrived = request.arrived.is_some();
+        let request_label = label(&request.bytes, &events.keys);
+
+        let kind = match has_arrived {
+            true => {
+                let reply = reply
+                    .as_ref()
+                    .map(|reply| (without_counters(&label(&reply.bytes, &events.keys)), is_late(reply)));
+                (without_counters(&request_label), is_late(request), reply)
+            }
+            // The route is enough.
+            false => (request_label.split(' ').next().unwrap_or_default().to_owned(), false, None),
+        };
+        if seen.insert((faults_before, *from, *to, has_arrived, kind))
+            || has_arrived && is_vote(&request_label)
+        {
+            kept.push(exchange);
+        }
+    }
+    kept.split_off(kept.len().saturating_sub(MAX_EXCHANGES))
+}
+
+/// Leaves out the values of numeric fields other than the term, which differ from one heartbeat to the next.
+fn without_counters(label: &str) -> String {
+    let is_counter = |word: &&str| {
+        word.split_once('=')
+            .is_some_and(|(name, value)| !name.eq_ignore_ascii_case("term") && value.parse::<f64>().is_ok())
+    };
+    label.split(' ').filter(|word| !is_counter(word)).collect::<Vec<_>>().join(" ")
+}
+
+/// Leaves out each candidacy after the first that nobody has heard of, and that the next one has replaced.
+fn telling_changes<'e>(events: &'e Events, exchanges: &[&Exchange]) -> impl Iterator<Item = &'e Change> {
+    let is_candidacy = |change: &Change| matches!(change.phase, Phase::Running { role: Role::Candidate, .. });
+    let mut unheard = BTreeSet::new();
+    for node in 0..3 {
+        let own: Vec<&Change> = events.changes.iter().filter(|change| change.node == node).collect();
+        for three in own.windows(3).filter(|three| three.iter().copied().all(is_candidacy)) {
+            let is_heard = |it: &&Exchange| {
+                it.from == node
+                    && it.request.arrived.is_some()
+                    && (three[0].at..three[2].at).contains(&it.request.sent)
+            };
+            if !exchanges.iter().any(is_heard) {
+                unheard.insert((node, three[1].at));
+            }
+        }
+    }
+    events.changes.iter().filter(move |change| !unheard.contains(&(change.node, change.at)))
+}

@@ -1,0 +1,131 @@
+//! The chapter's eight steps on three nodes.
+
+use bellwether_base::types::ElectionPolicy;
+use tokio::time::Instant;
+
+use super::super::call::{Call, Request};
+use super::super::{Api, name};
+use super::waits::{Agreement, SLACK, agreed_leader};
+use super::{Flaw, Graded, Trial};
+
+const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
+
+pub async fn leader(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    let agreement = by_policy(trial, &trial.all()).await?;
+
+    trial.waits("a timeout, in which the leader must stay");
+    let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer.";
+    trial.stays(&trial.all(), &agreement, trial.timeout() + SLACK * 2, "without any fault", hint).await
+}
+
+pub async fn replication(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    let all = trial.all();
+    let key = trial.key("city");
+    trial.replicate(&all, &key, "NYC").await?;
+    let write = trial.write(&all, Request::put(&key, "Oslo")).await?;
+    trial
+        .copies(&all, &write, "A follower must also replace the value of a key that it has already.")
+        .await?;
+
+    let agreement = trial.whole().await?;
+    for status in agreement.statuses.iter().filter(|status| !status.leads()) {
+        for request in [Request::put(&key, "Rome"), Request::Delete(key.clone())] {
+            expect_refusal(trial, status, &trial.call(status.node, request).await)?;
+        }
+    }
+    trial.copies(&all, &write, "A follower that refuses a write must not change its data.").await?;
+    if trial.is_chapter_only {
+        return Ok(());
+    }
+
+    let delete = trial.write(&all, Request::Delete(key)).await?;
+    let hint = "The delete was not replicated. A follower that merges the leader's data into its own never loses a key: replace its data, or send the delete itself.";
+    trial.copies(&all, &delete, hint).await
+}
+
+fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
+    let (is_refused, expected) = match trial.program.api {
+        Api::Store => (refusal.status() == Some(503), "a follower refuses a write with 503"),
+        Api::Consensus => (refusal.status().is_some() && !refusal.is_success(), "a follower refuses a write"),
+    };
+    if is_refused {
+        return Ok(());
+    }
+    let happened = format!("{} answered: {}", name(status.node), refusal.answer());
+    let hint = "Only the leader takes a write or a delete. A follower answers 503 with {\"error\": \"Not the leader\"} and the leaderId, and changes nothing.";
+    Err(Flaw::new(expected, happened, hint).shown_by([status, refusal]).perhaps_by_chance())
+}
+
+/// Leaves the old leader down.
+pub async fn failover(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    let before = trial.replicate(&trial.all(), &trial.key("before"), "kept").await?;
+    let old = trial.whole().await?.leader;
+    let rest = trial.others(old);
+
+    let killed = Instant::now();
+    trial.kill(old);
+    let hint = "A follower that hears no heartbeat for its timeout must start an election. It cannot count on the dead node: two votes of three are enough, and an order of names must skip nodes that do not answer. A vote counts only for its term.";
+    trial.leader_among(&rest, hint).await?;
+    trial.failover.set(trial.failover.get().max(Some(killed.elapsed())));
+    by_policy(trial, &rest).await?;
+
+    let hint = "Both nodes had this key. A node must keep its data when it becomes the leader.";
+    trial.copies(&rest, &before, hint).await?;
+    trial.replicate(&rest, &trial.key("after"), "new").await.map(drop)
+}
+
+pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded {
+    let all = trial.all();
+    if all.iter().filter(|node| !trial.runs(**node)).count() != 1 {
+        failover(trial).await?;
+    }
+    let old = all.iter().copied().find(|node| !trial.runs(*node)).expect("the old leader is down");
+    let rest = trial.others(old);
+    let missed = trial.replicate(&rest, &trial.key("missed"), "meanwhile").await?;
+    let before = trial.leader_among(&rest, NO_HEARTBEATS).await?;
+
+    let after = trial.whole().await?;
+    match trial.program.election {
+        ElectionPolicy::HighestId => drop(by_policy(trial, &all).await?),
+        ElectionPolicy::LowestId if after.leader == old => {
+            let expected = format!("{} returns as a follower", name(old));
+            let hint = "The lowest name only decides who goes first in an election. A node that starts must wait a timeout, and follow the leader that it hears.";
+            let flaw = Flaw::new(expected, "it has taken the leadership back", hint);
+            return Err(flaw.shown_by([before.of_leader(), after.of_leader()]).perhaps_by_chance());
+        }
+        ElectionPolicy::LowestId | ElectionPolicy::Raft => {}
+    }
+
+    // The chapter's leader sends its data only after a write.
+    if trial.is_chapter_only {
+        trial.replicate(&all, &trial.key("again"), "together").await?;
+    }
+    let hint = "A node that was down must catch up, even if nobody writes again. Let heartbeats carry the data, or its version so that the follower can ask for the rest. And it must not lead before it has caught up.";
+    trial.copies(&all, &missed, hint).await
+}
+
+/// Waits for a leader among these nodes, which must be the one that `--election` names.
+async fn by_policy(trial: &Trial<'_>, nodes: &[usize]) -> Graded<Agreement> {
+    let (wanted, which) = match trial.program.election {
+        ElectionPolicy::Raft => return trial.leader_among(nodes, NO_HEARTBEATS).await,
+        ElectionPolicy::LowestId => (nodes[0], "lowest"),
+        ElectionPolicy::HighestId => (nodes[nodes.len() - 1], "highest"),
+    };
+    let leads = |statuses: &[Call]| agreed_leader(statuses).filter(|leader| *leader == wanted);
+    trial.waits(&format!("the node with the {which} name to lead"));
+    if let Ok((leader, statuses)) = trial.until(nodes, &Request::Status, trial.patience(), leads).await {
+        return Ok(Agreement { leader, statuses });
+    }
+
+    let other = trial.leader_among(nodes, NO_HEARTBEATS).await?;
+    if other.leader == wanted {
+        return Ok(other);
+    }
+    let expected = format!("{} leads, because it has the {which} name of the running nodes", name(wanted));
+    let hint = "Compare the names of the nodes, and let a node campaign only after those before it have had their chance. Without --election, any node may win.";
+    let flaw = Flaw::new(expected, format!("{} leads", name(other.leader)), hint);
+    Err(flaw.about(wanted).shown_by([other.of_leader()]).perhaps_by_chance())
+}

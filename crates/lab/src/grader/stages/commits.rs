@@ -1,0 +1,129 @@
+//! The moment at which a write may be acknowledged or applied.
+
+use std::time::Duration;
+
+use super::super::call::{Call, Request};
+use super::super::name;
+use super::super::network::{Direction, Rule};
+use super::waits::{NO_ELECTION, QUICK_INTERVAL};
+use super::{Coverage, Graded, Trial};
+
+pub const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it.";
+const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start.";
+const ONLY_INDEX_CHECKED: &str = "The old leader acknowledged a write whose entry was overwritten. The commit index passed that entry's index, but with the new leader's entry in its place. Before you answer, check that the entry at that index still has your term.";
+const APPLIED_TOO_EARLY: &str = "The old leader applied an entry that was never committed. Apply entries only up to the commit index, and let a follower commit only entries that the leader's request has confirmed.";
+const FIGURE_8: &str = "This is figure 8 of the Raft paper. A leader committed an entry of an earlier term because a majority had it, but a node with a later last term could still win and overwrite it. Count copies only for an entry of the leader's own term, which commits all before it.";
+
+/// The time in which a leader appends a write that it cannot commit.
+const APPEND_TIME: Duration = Duration::from_millis(150);
+
+pub async fn durability(trial: &Trial<'_>) -> Graded {
+    let all = trial.all();
+    let old = trial.whole().await?.leader;
+    let rest = trial.others(old);
+
+    // A leader that waits for a majority gives no acknowledgement here, so there is nothing to check.
+    trial.network.isolate(old);
+    let request = Request::put(&trial.key("paid"), "yes");
+    let (write, later) = tokio::join!(trial.write_cut_off(old, request), trial.write_new(&rest, "later"));
+    trial.timeline().show(&write);
+    later?;
+    trial.network.heal();
+    if write.is_success() {
+        trial.suspect(NO_MAJORITY);
+        trial.audit(&all, &[&write]).await?;
+    }
+
+    let write = trial.write_new(&all, "kept").await?;
+    trial.suspect(NOT_SAVED);
+    all.iter().for_each(|node| trial.kill(*node));
+    trial.whole().await?;
+    trial.audit(&all, &[&write]).await
+}
+
+/// A leader is cut off with writes that wait for their replies, and gets its successor's entries in their place.
+pub async fn healing(trial: &Trial<'_>) -> Graded {
+    let all = trial.all();
+    let old = trial.settle().await?;
+    let rest = trial.others(old);
+    trial.network.isolate(old);
+
+    // A node that steps down refuses the second write, and one that soon gives up on a write no longer has the first.
+    let healing = async {
+        tokio::time::sleep(APPEND_TIME).await;
+        let healed_at = trial.timeline().now();
+        trial.network.heal();
+        trial.audit(&all, &[]).await.map(|()| healed_at)
+    };
+    let overwriting = async {
+        for _ in 0..3 {
+            trial.write_new(&rest, "paid").await?;
+        }
+        trial.while_pending(old, Request::put(&trial.key("order"), "second"), healing).await
+    };
+    let first = Request::put(&trial.key("order"), "first");
+    let (first, (second, healed_at)) = trial.while_pending(old, first, overwriting).await?;
+
+    for write in [&first, &second].into_iter().filter(|write| write.is_success()) {
+        trial.suspect(if write.ended < healed_at { NO_MAJORITY } else { ONLY_INDEX_CHECKED });
+        trial.audit(&all, &[write]).await?;
+    }
+    trial.suspect(APPLIED_TOO_EARLY);
+    trial.agree_after_audit(&all, first.key()).await
+}
+
+/// Figure 8 of the paper, with three nodes:
+///
+/// 1. The first leader appends an entry that nobody else gets.
+/// 2. A rival wins the next term, and appends another entry at the same index, which nobody else gets either.
+/// 3. The first leader wins again, and copies its old entry to the voter. Now a majority has it.
+/// 4. The rival still has the later last term, so it wins again, and overwrites that entry.
+pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |_| {
+        let first = trial.settle().await?;
+        let [rival, voter] = trial.shuffled_others(first);
+        let key = trial.key("old");
+        trial.network.cut_all();
+        trial.call_within(APPEND_TIME, first, Request::put(&key, "yes")).await;
+
+        if trial.favour(rival, voter).await.is_none() {
+            return Ok(Coverage::Untested);
+        }
+        trial.network.cut_all();
+        trial.call_within(APPEND_TIME, rival, Request::put(&trial.key("rival"), "yes")).await;
+
+        if trial.favour(first, voter).await.is_none() {
+            return Ok(Coverage::Untested);
+        }
+        let Some(applied) = copy_until_applied(trial, first, voter, &key).await else {
+            return Ok(Coverage::Tested);
+        };
+
+        // If an entry of the new term has reached the voter too, the old one is safe, and the rival cannot win.
+        trial.suspect(FIGURE_8);
+        if trial.favour(rival, voter).await.is_some() {
+            let pair = trial.connect_pair(rival, voter);
+            trial.leader_among(&pair, NO_ELECTION).await?;
+            trial.audit(&pair, &[&applied]).await?;
+        }
+        Ok(Coverage::Tested)
+    };
+    trial.rounds(round).await
+}
+
+/// Lets a leader send its entries until it has applied `key`, and no longer. Returns the read that shows it.
+async fn copy_until_applied(trial: &Trial<'_>, leader: usize, follower: usize, key: &str) -> Option<Call> {
+    // With a delay, the cut catches the next request of a leader that sends one entry at a time.
+    let delay = (trial.timeout() / 10).min(Duration::from_millis(100));
+    trial.network.link(follower, leader).change(|rule| *rule = Rule { delay, ..Rule::default() });
+    trial.network.link(leader, follower).change(|rule| rule.delay = delay);
+    trial.network.link(leader, follower).release(Direction::Call);
+    trial.timeline().note_fault(format!("{} may send its entries to {}", name(leader), name(follower)));
+
+    let has_value = |reads: &[Call]| reads[0].value().flatten().map(drop);
+    let read = Request::Read(key.to_owned());
+    let applied =
+        trial.until_every(QUICK_INTERVAL, &[leader], &read, trial.longest_timeout(), has_value).await;
+    trial.network.set(|_, _| Rule::cut_if(true));
+    applied.ok().map(|((), mut reads)| reads.remove(0))
+}

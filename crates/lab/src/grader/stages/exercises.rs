@@ -1,0 +1,212 @@
+//! The chapter's exercises: two nodes down, delays, votes and pre-votes.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::super::call::{Call, Request};
+use super::super::name;
+use super::waits::{POLL_INTERVAL, SLACK, names, returned};
+use super::{Flaw, Graded, Trial};
+
+/// The delays of the stage `lag`, from the 100 ms of the chapter's exercise down. So later messages overtake.
+const DELAYS_MS: [u64; 4] = [100, 70, 40, 10];
+/// The longest time for a write at a node without a majority. Its server may wait for each peer in turn, and for earlier
+/// requests, and a late acknowledgement counts like any other.
+const MAX_CUT_OFF_WRITE: Duration = Duration::from_secs(20);
+
+const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must count the replies to its heartbeats, and step down when no majority has answered for a timeout. Or it answers a write only when a majority has stored it.";
+
+impl Trial<'_> {
+    /// Writes at a node that cannot reach a majority.
+    pub async fn write_cut_off(&self, node: usize, request: Request) -> Call {
+        self.ask_until(sleep(self.patience().min(MAX_CUT_OFF_WRITE)), node, request).await
+    }
+
+    /// Writes at a leader that has lost its majority at `since`, until it refuses. Returns a write that it has
+    /// acknowledged although it should have noticed.
+    async fn late_acknowledgement(&self, leader: usize, request: Request, since: Instant) -> Option<Call> {
+        self.waits(&format!("{} to stop acknowledging writes", name(leader)));
+        loop {
+            let is_late = since.elapsed() > self.timeout() * 2 + SLACK * 2;
+            let write = self.write_cut_off(leader, request.clone()).await;
+            if !write.is_success() {
+                self.timeline().show(&write);
+                return None;
+            }
+            if is_late {
+                return Some(write);
+            }
+            sleep(POLL_INTERVAL * 5).await;
+        }
+    }
+}
+
+pub async fn two_down(trial: &Trial<'_>) -> Graded {
+    follower_alone(trial).await?;
+    leader_alone(trial).await
+}
+
+async fn follower_alone(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    let key = trial.key("alone");
+    let before = trial.replicate(&trial.all(), &key, "before").await?;
+    let [survivor, _] = trial.shuffled_others(trial.whole().await?.leader);
+    trial.others(survivor).into_iter().for_each(|node| trial.kill(node));
+
+    // A node that wins alone does so no later than in an ordinary failover, but for its random wait.
+    let longest = trial.timeout() * 2;
+    let until = Instant::now() + trial.failover.get().map_or(longest, |time| longest.min(time * 2)) + SLACK;
+    trial.waits(&format!("{} to time out, which must not make it accept writes", name(survivor)));
+    while Instant::now() < until {
+        let write = trial.ask(survivor, Request::put(&key, "alone")).await;
+        if write.is_success() {
+            let status = trial.ask(survivor, Request::Status).await;
+            let happened =
+                format!("{} acknowledged a write while both other nodes were down", name(survivor));
+            let hint = "A node cannot tell dead peers from a broken network, behind which they have their own leader. So it may lead only with the votes of a majority: two of three, including its own.";
+            return Err(
+                Flaw::new("one node of three refuses writes", happened, hint).shown_by([&status, &write])
+            );
+        }
+        sleep(POLL_INTERVAL * 2).await;
+    }
+
+    let read = trial.call(survivor, Request::Read(key.clone())).await;
+    if read.value() != Some(before.resulting_value().as_ref()) && read.status() != Some(503) {
+        let happened = format!("{} {}", name(survivor), returned(&read));
+        let hint = "A node without a majority keeps its data, and keeps answering. It must not store a write that it refuses.";
+        return Err(
+            Flaw::new("the last node returns its value, or 503", happened, hint).shown_by([&before, &read])
+        );
+    }
+    recovers(trial).await
+}
+
+async fn leader_alone(trial: &Trial<'_>) -> Graded {
+    let leader = trial.whole().await?.leader;
+    trial.others(leader).into_iter().for_each(|node| trial.kill(node));
+
+    let request = Request::put(&trial.key("alone"), "alone");
+    if let Some(write) = trial.late_acknowledgement(leader, request, Instant::now()).await {
+        let expected = "a leader without followers refuses writes after two timeouts at the latest";
+        let happened = format!("{} acknowledged a write while both other nodes were down", name(leader));
+        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).shown_by([&write]));
+    }
+    recovers(trial).await
+}
+
+/// Two nodes without data may outvote the third, so only a new write must reach all of them.
+async fn recovers(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    trial.replicate(&trial.all(), &trial.key("back"), "together").await.map(drop)
+}
+
+pub async fn lag(trial: &Trial<'_>) -> Graded {
+    // On a busy machine, a write may take longer than the shortest delays, so that no message overtakes another.
+    // Longer ones must stay well below the node's timeout.
+    let fits = |stretch: &u64| Duration::from_millis(DELAYS_MS[0] * stretch * 5) <= trial.timeout();
+    for stretch in [1].into_iter().chain([2, 3].into_iter().filter(fits)) {
+        overtake(trial, stretch).await?;
+    }
+    Ok(())
+}
+
+async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
+    trial.whole().await?;
+    let all = trial.all();
+    let key = trial.key("price");
+    let leader = trial.replicate(&all, &key, "0").await?.node;
+
+    for (price, delay_ms) in (1..).zip(DELAYS_MS) {
+        trial.network.delay(Duration::from_millis(delay_ms * stretch));
+        trial.call(leader, Request::put(&key, &price.to_string())).await;
+        // A stale value is correct here, and shows in the diagram.
+        let read = trial.call(trial.shuffled_others(leader)[0], Request::Read(key.clone())).await;
+        let seen: Option<Option<u64>> = read.value().map(|value| value?.as_str()?.parse().ok());
+        if seen.is_some_and(|seen| seen.is_none_or(|seen| seen > price)) {
+            let happened = format!("{} {}", name(read.node), returned(&read));
+            let hint = "A follower may lag, but it must keep the old value until the new one has arrived.";
+            return Err(
+                Flaw::new("a follower returns an old value or the new one", happened, hint).shown_by([&read])
+            );
+        }
+    }
+
+    trial.network.delay(Duration::ZERO);
+    let last = trial.write(&all, Request::put(&key, &(DELAYS_MS.len() + 1).to_string())).await?;
+    // A follower may be right until the slowest of the earlier messages arrives.
+    sleep(Duration::from_millis(DELAYS_MS[0] * stretch * 3)).await;
+    let hint = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones.";
+    trial.copies(&all, &last, hint).await
+}
+
+pub async fn partition(trial: &Trial<'_>) -> Graded {
+    trial.whole().await?;
+    let all = trial.all();
+    let key = trial.key("owner");
+    trial.replicate(&all, &key, "before").await?;
+    let old = trial.whole().await?.leader;
+    let rest = trial.others(old);
+
+    // The old leader does not know of the cut yet, so it may acknowledge these writes, and lose them.
+    let cut_at = Instant::now();
+    trial.network.isolate(old);
+    let stray = trial.key("stray");
+    let hint = "Messages to a node that is cut off get no answer at all. So each needs a timeout, and an election must not wait for all nodes.";
+    let (_, _, elected) = tokio::join!(
+        trial.call(old, Request::put(&key, "minority")),
+        trial.call(old, Request::put(&stray, "minority")),
+        trial.leader_among(&rest, hint)
+    );
+    elected?;
+    let majority = trial.replicate(&rest, &key, "majority").await?;
+
+    if let Some(write) = trial.late_acknowledgement(old, Request::put(&key, "minority"), cut_at).await {
+        let expected = "a leader that is cut off refuses writes after two timeouts at the latest";
+        let happened = format!("two leaders acknowledge writes of one key: {}", names([majority.node, old]));
+        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).shown_by([&majority, &write]));
+    }
+
+    trial.network.heal();
+    trial.whole().await?;
+    let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data.";
+    trial.copies(&all, &majority, hint).await?;
+    trial.agree_on(&all, &stray, trial.patience(), hint).await
+}
+
+pub async fn disruption(trial: &Trial<'_>) -> Graded {
+    let before = trial.whole().await?;
+    let [follower, _] = trial.shuffled_others(before.leader);
+    let term = before.of_leader().term();
+
+    // Without a pre-vote, the node raises its term when it times out. With one, it may show no change at all.
+    trial.network.isolate(follower);
+    trial.waits(&format!("{} to time out while it is cut off", name(follower)));
+    let cut_at = Instant::now();
+    let longest = trial.timeout() * 2 + SLACK;
+    let has_new_term = |it: &[Call]| (it[0].is_success() && it[0].term() != term).then_some(());
+    let is_changed =
+        |it: &[Call]| (it[0].meaning.leader != Some(before.leader)).then_some(()).or(has_new_term(it));
+    drop(trial.until(&[follower], &Request::Status, longest, is_changed).await);
+    let rest = (cut_at.elapsed() + SLACK).min(longest.saturating_sub(cut_at.elapsed()));
+    let (Ok((_, away)) | Err(away)) = trial.until(&[follower], &Request::Status, rest, has_new_term).await;
+
+    let hint = "The leader must go on serving the other follower. It needs a timeout for each message, and must not wait for one follower before it sends to the next.";
+    trial
+        .stays(&trial.others(follower), &before, Duration::ZERO, "while one follower was cut off", hint)
+        .await?;
+
+    trial.network.heal();
+    let hint = "A node that is cut off starts one election after another, and deposes the leader with its new term when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
+    let when = format!("when {} returned", name(follower));
+    // The disruption may leave the nodes without an agreement, and is then still the fault to explain.
+    let agreed = trial.whole().await;
+    let stayed = trial.stays(&trial.all(), &before, trial.timeout() / 2, &when, hint).await;
+    stayed.and(agreed.map(drop)).map_err(|mut flaw| {
+        // A term that has risen behind the cut is no accident.
+        flaw.may_be_chance &= has_new_term(&away).is_none();
+        flaw.evidence.insert(1.min(flaw.evidence.len()), away[0].clone());
+        flaw.about(follower)
+    })
+}

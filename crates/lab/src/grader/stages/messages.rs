@@ -1,0 +1,153 @@
+//! Requests and replies that arrive late. The grader holds real bytes on their link, and invents none.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::super::call::{Call, Request};
+use super::super::name;
+use super::super::network::{Direction, Link, Rule};
+use super::commits::NO_MAJORITY;
+use super::logs::third;
+use super::steering::HANDLING;
+use super::waits::{QUICK_INTERVAL, SLACK};
+use super::{Coverage, Flaw, Graded, Trial};
+
+const TRUNCATES_ON_STALE_APPEND: &str = "A late request made the follower truncate its log, which had newer entries by then. A follower may delete entries only if one of them conflicts with the request: the same index, but another term. Entries after those of the request stay.";
+const OLD_TERM_ACCEPTED: &str = "A follower accepted a late request from the leader of an older term, and overwrote newer entries. Refuse every request whose term is less than your own.";
+const MATCH_INDEX_FROM_LOG: &str = "The leader took the reply to an earlier request as proof for its whole log, which had grown since. Set matchIndex from the request that was answered: prevLogIndex plus the number of its entries.";
+
+impl Trial<'_> {
+    /// Waits until bytes have been sent on a link from now on, and for the rest of their message. A leader sends
+    /// something several times in a timeout.
+    pub async fn next_message(&self, link: &Link, direction: Direction) -> bool {
+        let sent = timeout(self.longest_timeout(), link.until_sent(direction, self.timeline().now())).await;
+        sleep(QUICK_INTERVAL).await;
+        sent.is_ok()
+    }
+}
+
+/// A request with one entry is overtaken by requests with more, and arrives when the leader is gone.
+pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |_| {
+        let leader = trial.settle().await?;
+        let [follower, other] = trial.shuffled_others(leader);
+        let link = trial.network.link(leader, follower);
+        trial.network.isolate(other);
+
+        // Right after a heartbeat, the next request is the one with the write.
+        trial.next_message(link, Direction::Reply).await;
+        let held_from = trial.timeline().now();
+        link.hold(Direction::Call, held_from..Duration::MAX);
+        trial.timeline().note_fault(format!("the next request of {} is held up on its way", name(leader)));
+        let overtaking = async {
+            trial.next_message(link, Direction::Call).await;
+            link.hold(Direction::Call, held_from..trial.timeline().now());
+            let request = Request::put(&trial.key("paid"), "yes");
+            Ok(trial.call_within(trial.longest_timeout() + SLACK, leader, request).await)
+        };
+        let (_, write) =
+            trial.while_pending(leader, Request::put(&trial.key("early"), "yes"), overtaking).await?;
+        // On a single connection, nothing overtakes.
+        if !write.is_success() {
+            return Ok(Coverage::Untested);
+        }
+
+        // No later request may repair the damage.
+        let last_call = trial.timeline().now();
+        link.hold(Direction::Call, held_from..Duration::MAX);
+        sleep(HANDLING).await;
+        trial.timeline().note_fault(format!("that request arrives, but no further one of {}", name(leader)));
+        trial.suspect(TRUNCATES_ON_STALE_APPEND);
+        link.hold(Direction::Call, last_call..Duration::MAX);
+        sleep(HANDLING * 4).await;
+
+        trial.audit(&trial.connect_pair(follower, other), &[&write]).await.map(Coverage::from)
+    };
+    trial.rounds(round).await
+}
+
+/// The requests of a leader arrive when its successor has committed other entries.
+pub async fn late_leader(trial: &Trial<'_>) -> Graded {
+    let old = trial.settle().await?;
+    let rest = trial.others(old);
+    let held = trial.network.from_now();
+    trial.network.set(|from, to| match from == old {
+        true => Rule::holding(Direction::Call, held.clone()),
+        false => Rule::cut_if(to == old),
+    });
+    trial.timeline().note_fault(format!("the requests of {} are held up on their way", name(old)));
+    let stray = trial.call_within(trial.timeout(), old, Request::put(&trial.key("stray"), "lost"));
+    let (_, write) = tokio::join!(stray, trial.write_new(&rest, "paid"));
+    let write = write?;
+
+    let follower = third(old, write.node);
+    let before = trial.ask(follower, Request::Status).await;
+    let later = trial.network.from_now();
+    trial.network.set(|from, to| match (from, to) == (old, follower) {
+        true => Rule::holding(Direction::Call, later.clone()),
+        false => Rule::cut_if(true),
+    });
+    trial
+        .timeline()
+        .note_fault(format!("those requests arrive at {}, and all other links are cut", name(follower)));
+
+    let is_misled = |statuses: &[Call]| {
+        (statuses[0].meaning.leader == Some(old) || before.is_ahead_of(&statuses[0])).then_some(())
+    };
+    let misled = trial.until_every(HANDLING, &[follower], &Request::Status, HANDLING * 10, is_misled).await;
+    let Ok(((), statuses)) = misled else { return Ok(()) };
+
+    // A node may note the sender before it refuses, so only a loss is a fault.
+    trial.suspect(OLD_TERM_ACCEPTED);
+    trial.timeline().show(&statuses[0]);
+    trial.audit(&trial.connect_pair(old, follower), &[&write]).await
+}
+
+/// The reply for one entry arrives when the leader has appended another, which no follower has.
+pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |_| {
+        let leader = trial.settle().await?;
+        let [follower, _] = trial.shuffled_others(leader);
+        let link = trial.network.link(leader, follower);
+        trial.network.set(|from, to| Rule::cut_if((from, to) != (leader, follower)));
+        trial.next_message(link, Direction::Reply).await;
+        link.hold(Direction::Reply, trial.network.from_now());
+        trial.timeline().note_fault(format!(
+            "{} reaches only {}, whose replies are held up",
+            name(leader),
+            name(follower)
+        ));
+
+        let releasing = async {
+            sleep(HANDLING).await;
+            let released_at = trial.timeline().now();
+            link.release(Direction::Reply);
+            sleep(HANDLING).await;
+            Ok(released_at)
+        };
+        let appending = async {
+            let has_reply = trial.next_message(link, Direction::Reply).await;
+            link.hold(Direction::Call, trial.network.from_now());
+            trial.timeline().note_fault(format!("no further request of {} arrives anywhere", name(leader)));
+            let second = Request::put(&trial.key("second"), "yes");
+            Ok((has_reply, trial.while_pending(leader, second, releasing).await?))
+        };
+        let first = Request::put(&trial.key("first"), "yes");
+        let (first, (has_reply, (second, released_at))) =
+            trial.while_pending(leader, first, appending).await?;
+
+        if second.is_success() {
+            let happened = format!(
+                "{} acknowledged {}, of which no byte had reached another node",
+                name(leader),
+                second.key()
+            );
+            let hint = if second.ended < released_at { NO_MAJORITY } else { MATCH_INDEX_FROM_LOG };
+            return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
+                .shown_by([&second]));
+        }
+        Ok(Coverage::tested_if(has_reply && first.is_success()))
+    };
+    trial.rounds(round).await
+}

@@ -1,0 +1,169 @@
+//! One attempt at a stage: the cluster, and what the stage has to remember.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::ops::Deref;
+use std::pin::pin;
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::timeout;
+
+use super::super::Options;
+use super::super::cluster::{Cluster, OUTPUT_DELAY};
+use super::super::network::Rule;
+use super::{Flaw, Graded, Stage};
+
+/// The further attempts at a stage that has failed for an election without a fault.
+pub const REPETITIONS_BY_CHANCE: usize = 2;
+/// The attempts to bring about a situation, which an election or a timeout at the wrong moment can spoil.
+const ROUNDS: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Coverage {
+    /// The nodes never got into the situation that the stage is about.
+    Untested,
+    Tested,
+}
+
+impl From<()> for Coverage {
+    fn from((): ()) -> Self {
+        Self::Tested
+    }
+}
+
+impl Coverage {
+    pub fn tested_if(is_tested: bool) -> Self {
+        if is_tested { Self::Tested } else { Self::Untested }
+    }
+}
+
+pub struct Trial<'a> {
+    cluster: &'a Cluster<'a>,
+    pub is_chapter_only: bool,
+    tell: &'a dyn Fn(&str),
+    rng: RefCell<SmallRng>,
+    next_key: Cell<u32>,
+    suspicion: Cell<Option<&'static str>>,
+}
+
+impl<'a> Deref for Trial<'a> {
+    type Target = Cluster<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        self.cluster
+    }
+}
+
+/// Runs a stage once. It also fails if a node ends by itself. `tell` learns what the stage waits for.
+pub async fn attempt(
+    stage: &Stage,
+    cluster: &Cluster<'_>,
+    options: &Options,
+    tell: &dyn Fn(&str),
+) -> io::Result<Graded<Coverage>> {
+    let trial = Trial {
+        cluster,
+        is_chapter_only: options.is_chapter_only,
+        tell,
+        // A stage then draws the same numbers when it runs alone.
+        rng: RefCell::new(SmallRng::seed_from_u64(options.seed ^ stage.number() as u64)),
+        // No earlier run has likely used these keys, even if the node keeps its data in a place of its own.
+        next_key: Cell::new(rand::random_range(100..9_000)),
+        suspicion: Cell::new(None),
+    };
+    trial.reset();
+
+    let graded = tokio::select! { biased;
+        graded = trial.run_unless_crashed(stage) => graded,
+        never = cluster.watch_roles() => match never {},
+    };
+    match cluster.own_error.take() {
+        Some(error) => Err(error),
+        None => Ok(graded.map_err(|flaw| trial.blame(flaw))),
+    }
+}
+
+impl<'a> Trial<'a> {
+    async fn run_unless_crashed(&'a self, stage: &Stage) -> Graded<Coverage> {
+        // A crash and the failure of the request that has caused it come at about the same time, in either order.
+        let mut running = pin!((stage.run)(self));
+        let mut crash = pin!(async { self.explain_crash(self.until_crash().await).await });
+        let (crash, flaw) = tokio::select! { biased;
+            crash = &mut crash => (crash, None),
+            graded = &mut running => match graded {
+                Ok(coverage) if self.all().iter().all(|node| self.exit_status(*node).is_none()) => return Ok(coverage),
+                graded => match timeout(OUTPUT_DELAY * 2, crash).await {
+                    Ok(crash) => (crash, graded.err()),
+                    Err(_) => return graded,
+                },
+            },
+        };
+        Err(crash.shown_by(flaw.iter().flat_map(|flaw| &flaw.evidence)))
+    }
+
+    /// Names the rule that the stage has just put to the test. A node that breaks it can fail in many ways from now on,
+    /// for example by a crash, so this becomes the hint for all of them.
+    pub fn suspect(&self, hint: &'static str) {
+        self.suspicion.set(Some(hint));
+    }
+
+    fn blame(&self, mut flaw: Box<Flaw>) -> Box<Flaw> {
+        if let Some(hint) = self.suspicion.get() {
+            flaw.hint = if flaw.hint.is_empty() {
+                hint.to_owned()
+            } else {
+                format!("{hint} If that is not it: {}", flaw.hint)
+            };
+            flaw.may_be_chance = false;
+        }
+        flaw
+    }
+
+    /// Ends all faults but dead nodes, and begins a new diagram.
+    fn reset(&self) {
+        self.network.set(|_, _| Rule::default());
+        self.all().into_iter().filter(|node| self.is_frozen(*node)).for_each(|node| self.thaw(node));
+        self.suspicion.set(None);
+        self.timeline().take();
+    }
+
+    /// Repeats `round` until it has brought about its situation. It gets its number.
+    pub async fn rounds(&self, round: impl AsyncFn(usize) -> Graded<Coverage>) -> Graded<Coverage> {
+        for number in 0..ROUNDS {
+            self.reset();
+            if round(number).await? == Coverage::Tested {
+                return Ok(Coverage::Tested);
+            }
+        }
+        Ok(Coverage::Untested)
+    }
+
+    pub fn waits(&self, what: &str) {
+        (self.tell)(what);
+    }
+
+    /// The node's shortest election timeout.
+    pub fn timeout(&self) -> Duration {
+        self.program.timeout
+    }
+
+    /// A number below `limit`, which the seed decides.
+    pub fn draw(&self, limit: usize) -> usize {
+        self.rng.borrow_mut().random_range(0..limit)
+    }
+
+    /// The two other nodes, in an order that the seed decides.
+    pub fn shuffled_others(&self, node: usize) -> [usize; 2] {
+        let others = self.others(node);
+        let first = self.draw(2);
+        [others[first], others[1 - first]]
+    }
+
+    /// A new key.
+    pub fn key(&self, word: &str) -> String {
+        self.next_key.update(|next| next + 1);
+        format!("{word}{}", self.next_key.get())
+    }
+}

@@ -1,0 +1,146 @@
+//! Two candidates that ask the same node for its vote in one term.
+//!
+//! The grader freezes both followers until their timers have run out, so each begins the next term as soon as it goes
+//! on. They reach only the third node, the *voter*. That is the old leader, which a restart has made a follower.
+
+use tokio::time::{sleep, timeout};
+
+use super::super::call::{Call, Request};
+use super::super::name;
+use super::super::network::{Direction, Rule};
+use super::steering::HANDLING;
+use super::waits::{names, term_of};
+use super::{Coverage, Flaw, Graded, Trial};
+
+const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term.";
+const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// Both candidates begin at once. With pre-votes, only this gets them into the same term.
+    Together,
+    /// The second begins when the first has won.
+    InTurn,
+}
+
+/// What happens to the voter between the two requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Between {
+    Nothing,
+    Heartbeats,
+    Crash,
+}
+
+pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
+    let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Nothing).await).await?;
+    let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Heartbeats).await).await?;
+    Ok(together.max(in_turn))
+}
+
+pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
+    let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Crash).await).await?;
+    let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Crash).await).await?;
+    Ok(together.max(in_turn))
+}
+
+async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Coverage> {
+    let agreement = trial.whole().await?;
+    let (voter, old_term) = (agreement.leader, agreement.of_leader().term());
+    let [first, second] = trial.shuffled_others(voter);
+    prepare(trial, voter, [first, second]).await?;
+
+    let limit = trial.longest_timeout();
+    let is_campaigning = |status: &Call| status.term() > old_term;
+    trial.thaw(first);
+    if order == Order::Together {
+        // Pre-votes pass, and the requests for real votes are held.
+        trial.thaw(second);
+        let [first, second] =
+            [first, second].map(|node| trial.pass_calls_until(node, voter, limit, is_campaigning));
+        tokio::join!(first, second);
+    }
+    let asked_at = trial.timeline().last_status(second).filter(|_| order == Order::Together);
+    if order == Order::Together && between == Between::Crash {
+        // Its request must be on its way, and its timer must not begin another term during the restart.
+        let sent = trial
+            .network
+            .link(second, voter)
+            .until_sent(Direction::Call, trial.network.link(second, voter).rule().holds[0].start);
+        let _ = timeout(HANDLING * 2, sent).await;
+        sleep(HANDLING / 4).await;
+        trial.freeze(second);
+    }
+
+    let Some(victory) = trial.pass_calls_until(first, voter, limit, Call::leads).await else {
+        return Ok(Coverage::Untested);
+    };
+    interlude(trial, between, first, voter).await?;
+
+    let link = trial.network.link(second, voter);
+    let released_at = trial.timeline().now();
+    link.hold(Direction::Call, trial.network.from_now());
+    if order == Order::Together {
+        let _ = timeout(HANDLING * 5, link.until_sent(Direction::Reply, released_at)).await;
+        sleep(HANDLING / 4).await;
+    }
+    trial.thaw(second);
+
+    // A candidate that is refused stays in its term until it times out.
+    let asked = trial.pass_calls_until(second, voter, limit, |status| status.term() >= victory.term()).await;
+    let is_decided = |status: &Call| status.leads() || status.term() > victory.term();
+    trial.pass_calls_until(second, voter, trial.timeout(), is_decided).await;
+    expect_one_leader(trial, if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES })?;
+
+    let asked = if order == Order::Together { asked_at } else { asked };
+    Ok(Coverage::tested_if(asked.is_some_and(|status| status.term() == victory.term())))
+}
+
+/// Leaves the candidates frozen, and their calls to the voter held.
+async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
+    trial.waits(&format!("the timers of {} to run out", names(candidates)));
+    // The logs must be equal, and no heartbeat may wait in a socket.
+    sleep(trial.timeout() / 2).await;
+    trial.network.set(|_, _| Rule::cut_if(true));
+    sleep(HANDLING).await;
+    candidates.into_iter().for_each(|node| trial.freeze(node));
+
+    trial.kill(voter);
+    sleep(trial.longest_timeout()).await;
+    trial.start(voter).await?;
+    trial.ask(voter, Request::Status).await;
+
+    let held = trial.network.from_now();
+    trial.network.set(|from, to| match to == voter {
+        true => Rule::holding(Direction::Call, held.clone()),
+        false => Rule::cut_if(from != voter),
+    });
+    trial.timeline().note_fault(format!(
+        "{} reach only {}, and their timers have run out",
+        names(candidates),
+        name(voter)
+    ));
+    Ok(())
+}
+
+async fn interlude(trial: &Trial<'_>, between: Between, leader: usize, voter: usize) -> Graded {
+    match between {
+        Between::Nothing => {}
+        Between::Heartbeats => {
+            let link = trial.network.link(leader, voter);
+            link.release(Direction::Call);
+            trial.next_message(link, Direction::Reply).await;
+        }
+        Between::Crash => {
+            trial.kill(voter);
+            trial.start(voter).await?;
+        }
+    }
+    Ok(())
+}
+
+/// No two nodes may have called themselves leader in the same term.
+pub fn expect_one_leader(trial: &Trial<'_>, hint: &str) -> Graded {
+    let Some([one, other]) = trial.timeline().two_leaders() else { return Ok(()) };
+    let happened = format!("{} both led term {}", names([one.node, other.node]), term_of(&one));
+    Err(Flaw::new("a term has at most one leader", happened, hint).shown_by([&one, &other]))
+}

@@ -1,0 +1,188 @@
+//! Everything that happens in a stage: the grader's requests, the nodes' roles and messages, and the faults.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::call::{Call, Request, Role};
+
+/// Limit of each kind of event, for nodes that send in a tight loop, or run for hours. The oldest ones go.
+const MAX_EVENTS: usize = 20_000;
+
+/// Bytes that one node has sent to another at once.
+#[derive(Clone, Debug)]
+pub struct Message {
+    pub sent: Duration,
+    /// `None` while it is under way, or if it is lost.
+    pub arrived: Option<Duration>,
+    /// The beginning.
+    pub bytes: Vec<u8>,
+}
+
+/// A message, and the next one in the other direction of its connection.
+#[derive(Clone, Debug)]
+pub struct Exchange {
+    /// Counts from 0.
+    pub id: u64,
+    pub from: usize,
+    pub to: usize,
+    pub request: Message,
+    pub reply: Option<Message>,
+}
+
+/// The state of a node, as far as the grader has seen it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    Down,
+    Frozen,
+    Running { role: Role, term: u64 },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Change {
+    pub at: Duration,
+    pub node: usize,
+    pub phase: Phase,
+}
+
+#[derive(Default)]
+pub struct Events {
+    pub calls: VecDeque<Call>,
+    pub exchanges: VecDeque<Exchange>,
+    pub changes: VecDeque<Change>,
+    /// What the grader has done to the nodes and their links.
+    pub faults: VecDeque<(Duration, String)>,
+    /// All keys that the grader has written.
+    pub keys: BTreeSet<String>,
+}
+
+#[derive(Default)]
+struct State {
+    events: Events,
+    exchanges: u64,
+    phases: BTreeMap<usize, Change>,
+    /// The last status of each node.
+    statuses: BTreeMap<usize, Call>,
+    /// For each term, the first status in which a node led it.
+    leaders: BTreeMap<u64, Call>,
+    two_leaders: Option<[Call; 2]>,
+}
+
+/// Clones share the events.
+#[derive(Clone)]
+pub struct Timeline {
+    began: Instant,
+    state: Arc<Mutex<State>>,
+}
+
+fn push<T>(events: &mut VecDeque<T>, event: T) {
+    if events.len() == MAX_EVENTS {
+        events.pop_front();
+    }
+    events.push_back(event);
+}
+
+impl Timeline {
+    pub fn new() -> Self {
+        Self { began: Instant::now(), state: Arc::default() }
+    }
+
+    pub fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// Shows a call in the diagram.
+    pub fn show(&self, call: &Call) {
+        push(&mut self.state.lock().events.calls, call.clone());
+    }
+
+    /// Learns from any call, whether it is shown or not.
+    pub fn learn(&self, call: &Call) {
+        let state = &mut *self.state.lock();
+        if let Request::Put { key, .. } = &call.request {
+            state.events.keys.insert(key.clone());
+        }
+        let (Request::Status, Some(role), Some(term)) = (&call.request, call.meaning.role, call.term())
+        else {
+            return;
+        };
+
+        if role == Role::Leader {
+            let first = state.leaders.entry(term).or_insert_with(|| call.clone());
+            if first.node != call.node && state.two_leaders.is_none() {
+                state.two_leaders = Some([first.clone(), call.clone()]);
+            }
+            if state.leaders.len() > MAX_EVENTS {
+                state.leaders.pop_first();
+            }
+        }
+
+        // A slow reply may be older than the last change.
+        if state.phases.get(&call.node).is_none_or(|last| last.at <= call.began) {
+            state.statuses.insert(call.node, call.clone());
+            state.change(Change { at: call.ended, node: call.node, phase: Phase::Running { role, term } });
+        }
+    }
+
+    pub fn note_phase(&self, node: usize, phase: Phase) {
+        self.state.lock().change(Change { at: self.now(), node, phase });
+    }
+
+    pub fn note_fault(&self, text: String) {
+        push(&mut self.state.lock().events.faults, (self.now(), text));
+    }
+
+    /// Returns the id of the new exchange.
+    pub fn note_request(&self, from: usize, to: usize, request: Message) -> u64 {
+        let state = &mut *self.state.lock();
+        let id = state.exchanges;
+        state.exchanges += 1;
+        push(&mut state.events.exchanges, Exchange { id, from, to, request, reply: None });
+        id
+    }
+
+    /// Changes an exchange, unless it is forgotten.
+    pub fn update(&self, id: u64, change: impl FnOnce(&mut Exchange)) {
+        let exchanges = &mut self.state.lock().events.exchanges;
+        if let Ok(place) = exchanges.binary_search_by_key(&id, |exchange| exchange.id) {
+            change(&mut exchanges[place]);
+        }
+    }
+
+    pub fn read<T>(&self, look: impl FnOnce(&Events) -> T) -> T {
+        look(&self.state.lock().events)
+    }
+
+    pub fn last_status(&self, node: usize) -> Option<Call> {
+        self.state.lock().statuses.get(&node).cloned()
+    }
+
+    /// The time at which the grader first saw the leader of the newest term.
+    pub fn last_election(&self) -> Option<Duration> {
+        self.state.lock().leaders.last_key_value().map(|(_, status)| status.ended)
+    }
+
+    /// The statuses of two nodes that have led the same term.
+    pub fn two_leaders(&self) -> Option<[Call; 2]> {
+        self.state.lock().two_leaders.clone()
+    }
+
+    /// Returns the events since the last call. The next ones begin with the present phase of each node.
+    pub fn take(&self) -> Events {
+        let state = &mut *self.state.lock();
+        let changes = state.phases.values().map(|change| Change { at: self.now(), ..*change }).collect();
+        std::mem::replace(&mut state.events, Events { changes, ..Events::default() })
+    }
+}
+
+impl State {
+    fn change(&mut self, change: Change) {
+        if self.phases.get(&change.node).is_none_or(|last| last.phase != change.phase) {
+            self.phases.insert(change.node, change);
+            push(&mut self.events.changes, change);
+        }
+    }
+}
