@@ -28,9 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 /// A command such as `go run` or `cargo run` first compiles the node.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// The time for which a node may listen only on other ports, such as one for a debugger.
-const WRONG_PORT_TIMEOUT: Duration = Duration::from_secs(8);
-const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which a node may listen only on other ports, such as one for a debugger. The search for them is slow.
+const WRONG_PORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 struct Node {
     // The process must end before its directories are removed, and fields are dropped in their order.
@@ -194,21 +193,19 @@ impl<'a> Cluster<'a> {
         let this = &self.nodes[node];
         let expected = format!("{} accepts connections on port {}", name(node), this.port);
         let began = Instant::now();
-        let mut next_search = began + WRONG_PORT_INTERVAL;
-        let mut elsewhere_since = None;
+        let mut next_search = began + WRONG_PORT_TIMEOUT;
+        let mut other_port = None;
 
         while connect(this.port).await.is_err() {
             if Instant::now() >= next_search {
-                next_search = Instant::now() + WRONG_PORT_INTERVAL;
                 let ports = this.process.borrow().as_ref().map(Process::listening_ports).unwrap_or_default();
-                elsewhere_since = ports.first().map(|_| elsewhere_since.unwrap_or_else(Instant::now));
-                if let Some(port) = ports.first()
-                    && elsewhere_since.is_some_and(|since| since.elapsed() >= WRONG_PORT_TIMEOUT)
-                {
+                if let Some(port) = other_port.filter(|port| ports.contains(port)) {
                     let hint = "It listens on the wrong port or address. Read the variable PORT, which differs for each node, and listen on 127.0.0.1 or 0.0.0.0.";
-                    return Err(Flaw::new(expected, format!("it listens elsewhere, on port {port}"), hint)
-                        .about(node));
+                    let happened = format!("it listens elsewhere, on port {port}");
+                    return Err(Flaw::new(expected, happened, hint).about(node));
                 }
+                other_port = ports.first().copied();
+                next_search = Instant::now() + WRONG_PORT_TIMEOUT;
             }
             if began.elapsed() > START_TIMEOUT {
                 let happened = format!("it runs, but nothing listens there after {START_TIMEOUT:?}");

@@ -76,7 +76,7 @@ impl Cluster<'_> {
     /// Keeps asking each node for its status, so that the timeline has every role.
     pub async fn watch_roles(&self) -> Infallible {
         let interval =
-            (self.program.timeout / 5).clamp(Duration::from_millis(50), Duration::from_millis(250));
+            (self.program.timeout / 3).clamp(Duration::from_millis(50), Duration::from_millis(250));
         let watch = async |node: usize| {
             loop {
                 // A stage may be asking anyway, and each request is a line in many students' logs.

@@ -6,12 +6,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::super::Api;
 use super::super::call::{Call, Role};
 use super::super::timeline::{Change, Events, Exchange, Message, Phase};
 use super::label::{is_vote, label, text};
 
 /// A message or a reply that takes no longer is drawn as if it took no time.
 const PROMPT: Duration = Duration::from_millis(30);
+/// The time in which a node answers, even on a busy machine.
+const HANDLING: Duration = Duration::from_millis(120);
 /// Limits of one diagram. The last ones stay.
 const MAX_EXCHANGES: usize = 200;
 const MAX_CALLS: usize = 60;
@@ -116,14 +119,14 @@ fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
             from: Some(from),
             to: Some(to),
             class,
-            label: label(&message.bytes, &events.keys),
+            label: without_sender(&label(&message.bytes, &events.keys), from),
             title: text(&message.bytes).unwrap_or_default(),
             is_lost: message.arrived.is_none(),
             exchange: id,
             is_reply,
         };
 
-        let follows_at_once = last_row.filter(|(_, real)| message.sent.saturating_sub(*real) < PROMPT);
+        let follows_at_once = last_row.filter(|(_, real)| message.sent.saturating_sub(*real) < HANDLING);
         let at = follows_at_once.map_or(message.sent, |(row, _)| row);
         last_row = match message.arrived {
             Some(arrived) if is_late(message) => {
@@ -146,33 +149,39 @@ fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
     }
 }
 
+/// Leaves out a field that names the sender, which the arrow shows.
+fn without_sender(label: &str, sender: usize) -> String {
+    let names = [Api::Store, Api::Consensus].map(|api| format!("={}", api.node_id(sender)));
+    label
+        .split(' ')
+        .filter(|word| !names.iter().any(|name| word.ends_with(name)))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
 fn is_late(message: &Message) -> bool {
     message.arrived.is_some_and(|arrived| arrived - message.sent > PROMPT * 2)
 }
 
-/// The first exchange of each kind on each link since the last fault, and every vote that has arrived.
+/// The first exchange of each kind on each link since the last fault, and every vote that has arrived. Of the messages
+/// that a cut loses, it is the first on each link.
 fn telling_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
     let mut seen = BTreeSet::new();
+    let mut cut_links = BTreeSet::new();
     let mut kept = Vec::new();
     for exchange in events.exchanges.iter().filter(|exchange| exchange.request.sent <= end) {
         let Exchange { from, to, request, reply, .. } = exchange;
-        let faults_before = events.faults.partition_point(|(at, _)| *at <= request.sent);
-        let has_arrived = request.arrived.is_some();
-        let request_label = label(&request.bytes, &events.keys);
+        if request.arrived.is_none() {
+            kept.extend(cut_links.insert((from, to)).then_some(exchange));
+            continue;
+        }
+        cut_links.remove(&(from, to));
 
-        let kind = match has_arrived {
-            true => {
-                let reply = reply
-                    .as_ref()
-                    .map(|reply| (without_counters(&label(&reply.bytes, &events.keys)), is_late(reply)));
-                (without_counters(&request_label), is_late(request), reply)
-            }
-            // The route is enough.
-            false => (request_label.split(' ').next().unwrap_or_default().to_owned(), false, None),
-        };
-        if seen.insert((faults_before, *from, *to, has_arrived, kind))
-            || has_arrived && is_vote(&request_label)
-        {
+        let faults_before = events.faults.partition_point(|(at, _)| *at <= request.sent);
+        let kind =
+            |message: &Message| (without_counters(&label(&message.bytes, &events.keys)), is_late(message));
+        let is_new = seen.insert((faults_before, from, to, kind(request), reply.as_ref().map(kind)));
+        if is_new || is_vote(&label(&request.bytes, &events.keys)) {
             kept.push(exchange);
         }
     }

@@ -5,7 +5,7 @@
 
 use tokio::time::{sleep, timeout};
 
-use super::super::call::{Call, Request};
+use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
 use super::steering::HANDLING;
@@ -92,7 +92,9 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     expect_one_leader(trial, if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES })?;
 
     let asked = if order == Order::Together { asked_at } else { asked };
-    Ok(Coverage::tested_if(asked.is_some_and(|status| status.term() == victory.term())))
+    let is_rival =
+        |status: Call| status.term() == victory.term() && status.meaning.role != Some(Role::Follower);
+    Ok(Coverage::tested_if(asked.is_some_and(is_rival)))
 }
 
 /// Leaves the candidates frozen, and their calls to the voter held.
