@@ -303,7 +303,8 @@ fn a_students_text_stays_text() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_outlives_the_grader() {
-    let script = "trap '' INT TERM; setsid sleep 600 & echo $$ $! > pids.part; mv pids.part pids; wait";
+    let script =
+        "cd $TMPDIR; trap '' INT TERM; setsid sleep 600 & echo $$ $! > pids.part; mv pids.part pids; wait";
     for signal in [Signal::INT, Signal::KILL] {
         let dir = tempfile::tempdir().expect("a directory");
         let mut grader = grader(dir.path(), &[], &["sh", "-c", script]);

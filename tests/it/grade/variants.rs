@@ -131,7 +131,7 @@ fn every_variant_applies_to_the_example() {
 
 /// The grader's goal is 19 of 20 runs, so one miss in two would be no accident.
 #[test]
-#[ignore = "sixteen gradings: .ci/run slow"]
+#[ignore = "twenty gradings: .ci/run slow"]
 fn each_classic_bug_fails_its_stage_with_its_hint() {
     let variants = Variants::read();
     let mut jobs = bug_jobs(&variants, None);

@@ -6,6 +6,9 @@ use serde_json::{Value, json};
 use super::call::{Meaning, Request, Role};
 use super::name;
 
+/// The largest whole number that JSON carries exactly. It leaves room to count on.
+const MAX_TERM: u64 = 1 << 53;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Api {
     /// The chapters on replication and consistency: /status and /key, with URLs in PEERS
@@ -98,7 +101,7 @@ impl Api {
                 Meaning {
                     node_id: text(&["nodeId", "node_id", "id"]),
                     role: role(&["role", "state"]),
-                    term: field(&["term"]).and_then(Value::as_f64).map(|term| term as u64),
+                    term: field(&["term"]).and_then(Value::as_f64).map(|term| (term as u64).min(MAX_TERM)),
                     leader: (0..3).find(|node| leader_id == Some(self.node_id(*node))),
                     leader_id,
                     value: None,

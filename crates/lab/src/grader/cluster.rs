@@ -18,8 +18,8 @@ use super::output::Output;
 use super::process::{Process, explain_end, explain_spawn};
 use super::stages::{Flaw, Graded};
 use super::timeline::{Phase, Timeline};
-use super::workdir::{NodeDirectories, Workspace};
-use super::{Program, name};
+use super::workdir::{Directories, Workspace};
+use super::{Program, excerpt, name};
 use crate::cluster::{BLOCK, reserve_block};
 
 /// The time between two checks of the processes, or of a port that is not open yet.
@@ -28,13 +28,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 /// A command such as `go run` or `cargo run` first compiles the node.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// The time for which a node may listen only on other ports, such as one for a debugger. The search for them is slow.
-const WRONG_PORT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time between two searches for a port on which a node listens instead of its own. A search is slow.
+const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(4);
 
+const LINE_CHARS: usize = 200;
+
+#[derive(Default)]
 struct Node {
-    // The process must end before its directories are removed, and fields are dropped in their order.
     process: RefCell<Option<Process>>,
-    directories: NodeDirectories,
     port: u16,
     /// The open ports of the links that lead to this node.
     relays: RefCell<Vec<AbortOnDropHandle<()>>>,
@@ -46,7 +47,9 @@ struct Node {
 
 pub struct Cluster<'a> {
     pub program: &'a Program,
+    // The processes must end before their directories are removed, and fields are dropped in their order.
     nodes: Vec<Node>,
+    directories: Directories,
     pub network: Network,
     _reservation: TcpListener,
     timeline: Timeline,
@@ -71,21 +74,11 @@ impl<'a> Cluster<'a> {
         let (block, _reservation) = reserve_block()?;
         let ports: Vec<u16> = (first_port.unwrap_or(block)..).take(size).collect();
 
-        let node = |port: &u16| {
-            Ok(Node {
-                process: RefCell::default(),
-                directories: workspace.add_node()?,
-                port: *port,
-                relays: RefCell::default(),
-                output: Output::default(),
-                has_listened: Cell::new(false),
-                is_frozen: Cell::new(false),
-            })
-        };
         let timeline = Timeline::new();
         Ok(Self {
             program,
-            nodes: ports.iter().map(node).collect::<io::Result<_>>()?,
+            nodes: ports.iter().map(|port| Node { port: *port, ..Node::default() }).collect(),
+            directories: workspace.add_cluster(size)?,
             network: Network::new(&ports, block + size as u16, &timeline),
             _reservation,
             timeline,
@@ -118,10 +111,13 @@ impl<'a> Cluster<'a> {
     /// The lines of its output that best explain its state.
     pub fn last_lines(&self, node: usize) -> Vec<String> {
         let Node { output, has_listened, .. } = &self.nodes[node];
-        match self.exit_status(node) {
+        let lines = match self.exit_status(node) {
             Some(_) => output.lines_of_failure(has_listened.get()),
             None => output.last_lines(),
-        }
+        };
+        // The student knows the files by their paths in the original directory.
+        let mirror = self.directories.work(node).display().to_string();
+        lines.iter().map(|line| excerpt(&line.replace(&mirror, "."), LINE_CHARS)).collect()
     }
 
     /// Whether the grader has started it, and not killed it since.
@@ -176,7 +172,8 @@ impl<'a> Cluster<'a> {
         }
 
         let command = &self.program.command;
-        let started = Process::start(command, &this.directories.work, &self.environment(node), &this.output);
+        let started =
+            Process::start(command, &self.directories.work(node), &self.environment(node), &this.output);
         let process = started.map_err(|error| {
             let program = command[0].to_string_lossy();
             Flaw::new(
@@ -193,19 +190,16 @@ impl<'a> Cluster<'a> {
         let this = &self.nodes[node];
         let expected = format!("{} accepts connections on port {}", name(node), this.port);
         let began = Instant::now();
-        let mut next_search = began + WRONG_PORT_TIMEOUT;
-        let mut other_port = None;
+        let mut next_search = began + WRONG_PORT_INTERVAL;
 
         while connect(this.port).await.is_err() {
             if Instant::now() >= next_search {
-                let ports = this.process.borrow().as_ref().map(Process::listening_ports).unwrap_or_default();
-                if let Some(port) = other_port.filter(|port| ports.contains(port)) {
+                if let Some(port) = self.wrong_port(node).await {
                     let hint = "It listens on the wrong port or address. Read the variable PORT, which differs for each node, and listen on 127.0.0.1 or 0.0.0.0.";
                     let happened = format!("it listens elsewhere, on port {port}");
                     return Err(Flaw::new(expected, happened, hint).about(node));
                 }
-                other_port = ports.first().copied();
-                next_search = Instant::now() + WRONG_PORT_TIMEOUT;
+                next_search = Instant::now() + WRONG_PORT_INTERVAL;
             }
             if began.elapsed() > START_TIMEOUT {
                 let happened = format!("it runs, but nothing listens there after {START_TIMEOUT:?}");
@@ -215,6 +209,22 @@ impl<'a> Cluster<'a> {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// A port on which the node serves where the grader does not look. A debugger or a build daemon may have others.
+    async fn wrong_port(&self, node: usize) -> Option<u16> {
+        let this = &self.nodes[node];
+        let ports = this.process.borrow().as_ref().map(Process::listening_ports).unwrap_or_default();
+        for port in ports {
+            let is_wrong = match port == this.port {
+                true => connect(port).await.is_err(),
+                false => self.serves_status(port).await,
+            };
+            if is_wrong {
+                return Some(port);
+            }
+        }
+        None
     }
 
     fn environment(&self, node: usize) -> Vec<(&'static str, OsString)> {
@@ -235,7 +245,7 @@ impl<'a> Cluster<'a> {
             ("BELLWETHER_ELECTION", election.as_str().to_owned()),
         ];
         let texts = texts.into_iter().chain(api.peers(&peers)).map(|(name, text)| (name, text.into()));
-        texts.chain([("DATA_DIR", self.nodes[node].directories.data.clone().into())]).collect()
+        texts.chain([("DATA_DIR", self.directories.data(node).into())]).collect()
     }
 
     /// Returns when a node has ended by itself.
@@ -266,7 +276,7 @@ impl<'a> Cluster<'a> {
         drop(this.process.take());
         this.is_frozen.set(false);
         this.relays.borrow().iter().for_each(AbortOnDropHandle::abort);
-        this.output.add(b"\n[killed by the grader]\n");
+        this.output.add(b"\n[killed]\n");
         self.timeline.note_fault(format!("{} is killed", name(node)));
         self.timeline.note_phase(node, Phase::Down);
     }
@@ -279,7 +289,11 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn thaw(&self, node: usize) {
+        let status = self.timeline.last_status(node).filter(|_| self.is_frozen(node));
         self.signal(node, Signal::CONT);
+        if let Some((role, term)) = status.and_then(|status| status.meaning.role.zip(status.term())) {
+            self.timeline.note_phase(node, Phase::Running { role, term });
+        }
     }
 
     fn signal(&self, node: usize, signal: Signal) {

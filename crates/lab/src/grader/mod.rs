@@ -73,7 +73,14 @@ pub trait Audience {
 /// student's processes end when the future does, or is dropped.
 pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Report> {
     let workspace = Workspace::of_current_directory()?;
-    let mut grader = Grader { options, audience, workspace: &workspace, cluster: None, is_hopeless: false };
+    let mut grader = Grader {
+        options,
+        audience,
+        workspace: &workspace,
+        cluster: None,
+        is_hopeless: false,
+        has_had_leader: false,
+    };
 
     let mut reports: Vec<StageReport> = Vec::new();
     for stage in options.stages.iter().copied() {
@@ -97,6 +104,8 @@ struct Grader<'a> {
     cluster: Option<Cluster<'a>>,
     /// The nodes do not even start or elect a first leader, which every stage needs.
     is_hopeless: bool,
+    /// Three nodes have agreed on a leader in some stage, so they can.
+    has_had_leader: bool,
 }
 
 impl<'a> Grader<'a> {
@@ -116,13 +125,17 @@ impl<'a> Grader<'a> {
         let diagram =
             page::diagram(&cluster.timeline().take(), cluster.size(), result.as_ref().err().map(Box::as_ref));
         let mut report = StageReport::passed(stage, self.options, began.elapsed(), diagram);
+        self.has_had_leader |= cluster.has_agreed.get() && cluster.size() > 1;
         match result {
             Ok(coverage) => {
                 report.is_untested = coverage == Coverage::Untested;
                 self.cluster = Some(cluster);
             }
-            Err(flaw) => {
-                self.is_hopeless = flaw.is_fatal;
+            Err(mut flaw) => {
+                self.is_hopeless = flaw.is_fatal && !self.has_had_leader;
+                if !cluster.has_agreed.get() && self.has_had_leader {
+                    flaw.hint += " This happened at the start, before the stage came to its own rule.";
+                }
                 report.outcome = Outcome::Failed;
                 report.finding = Some(Finding::new(stage, *flaw, &cluster));
             }

@@ -5,14 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::excerpt;
-
 /// The beginning of a run and the end of all runs that are kept.
 const KEPT_BYTES: usize = 16 * 1024;
 const LAST_LINES: usize = 8;
 /// A compiler or an interpreter quotes the faulty line before or after its message.
 const CONTEXT_LINES: usize = 3;
-const LINE_CHARS: usize = 200;
 
 /// Standard output and standard error. Clones share them.
 #[derive(Clone, Default)]
@@ -33,7 +30,12 @@ impl Output {
         let Kept { head, tail } = &mut *self.0.lock();
         head.extend(bytes.iter().take(KEPT_BYTES - head.len()));
         tail.extend(bytes);
-        tail.drain(..tail.len().saturating_sub(KEPT_BYTES));
+
+        // Whole lines go, unless one is longer than all that is kept.
+        if let Some(surplus) = tail.len().checked_sub(KEPT_BYTES) {
+            let line_end = tail.range(surplus..tail.len() - 1).position(|byte| *byte == b'\n');
+            tail.drain(..surplus + line_end.map_or(0, |end| end + 1));
+        }
     }
 
     /// All that is kept, perhaps twice.
@@ -54,7 +56,7 @@ impl Output {
         let text = self.tail();
         let mut seen = BTreeSet::new();
         let last = telling_lines(&text).into_iter().rev().filter(|line| seen.insert(*line)).take(LAST_LINES);
-        let mut lines: Vec<String> = last.map(|line| excerpt(line, LINE_CHARS)).collect();
+        let mut lines: Vec<String> = last.map(str::to_owned).collect();
         lines.reverse();
         lines
     }
@@ -70,9 +72,12 @@ impl Output {
         let last = self.last_lines();
         let Some(error) = error.filter(|_| !lines.is_empty()) else { return last };
         let around = &lines[error.saturating_sub(CONTEXT_LINES)..lines.len().min(error + CONTEXT_LINES + 1)];
-        let around = around.iter().map(|line| excerpt(line, LINE_CHARS));
-        let earlier: Vec<String> = around.take_while(|line| !last.contains(line)).collect();
-        if earlier.is_empty() { last } else { [earlier, vec!["…".to_owned()], last].concat() }
+        let mut earlier: Vec<String> =
+            around.iter().map(|line| (*line).to_owned()).take_while(|it| !last.contains(it)).collect();
+        if earlier.len() == around.len() {
+            earlier.push("…".to_owned());
+        }
+        [earlier, last].concat()
     }
 }
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::api::Route;
 use super::call::{Call, Request};
@@ -71,6 +71,14 @@ impl Cluster<'_> {
 
     async fn send(&self, node: usize, route: &Route) -> Result<(u16, String), String> {
         exchange(self.port(node), route.method.clone(), &route.path, &route.body).await
+    }
+
+    /// Whether a node's status is served on this port.
+    pub async fn serves_status(&self, port: u16) -> bool {
+        let api = self.program.api;
+        let Route { method, path, body } = api.route(&Request::Status);
+        let reply = timeout(Duration::from_secs(1), exchange(port, method, &path, &body)).await;
+        matches!(reply, Ok(Ok((status, body))) if api.meaning(&Request::Status, status, &body).role.is_some())
     }
 
     /// Keeps asking each node for its status, so that the timeline has every role.

@@ -2,24 +2,31 @@
 //!
 //! A node may keep its log in its working directory, so it must share that neither with other nodes nor with earlier
 //! stages. But its command names files relative to the directory in which the grader runs. So each node gets a
-//! *mirror* of that: small files are copied, and everything else is a symbolic link. The directories above it are mirrored
+//! *mirror* of that: its files are copied, and whatever is too large for that is a symbolic link. The directories above it are mirrored
 //! with links too, for `../node.py` and for tools that search upwards.
 
 use std::cell::Cell;
-use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use bellwether_base::env::guard::Guard;
 use tempfile::TempDir;
 
-/// Limits of what is copied for one node. The source of a node is far below them, and its dependencies far above.
+use super::name;
+
+/// Limits of what is copied for one node. The source of a node and the data of a trial by hand are far below them, and
+/// dependencies far above.
 const MAX_ENTRIES: usize = 1000;
-const MAX_BYTES: u64 = 16 << 20;
-const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 64 << 20;
+/// A larger executable is a compiled program, which no node writes to.
+const MAX_SCRIPT_BYTES: u64 = 1 << 20;
 /// Limit of the links for one directory. More entries are those of a place such as /tmp, which holds no project.
 const MAX_LINKS: usize = 5000;
+/// If the grader is killed, the nodes have ended after this time, and their directories can go.
+const CLEANUP_DELAY: Duration = Duration::from_secs(2);
 
 enum Kind {
     Directory,
@@ -29,12 +36,11 @@ enum Kind {
 
 pub struct Workspace {
     root: TempDir,
+    guard: Option<Guard>,
     source: PathBuf,
-    /// The mirror of the directory above the source, in which the nodes' directories lie.
-    parent: PathBuf,
     /// Relative to the source. A directory comes before its contents.
     entries: Vec<(PathBuf, Kind)>,
-    made: Cell<usize>,
+    clusters: Cell<usize>,
 }
 
 impl Workspace {
@@ -47,36 +53,47 @@ impl Workspace {
         let entries = plan(source);
         let private = Permissions::from_mode(0o700);
         let root = tempfile::Builder::new().prefix("bellwether-grade-").permissions(private).tempdir()?;
+        let guard = Some(Guard::with_directory(CLEANUP_DELAY, root.path())?);
+        Ok(Self { root, guard, source: source.to_owned(), entries, clusters: Cell::new(0) })
+    }
 
-        let mut parent = root.path().join("root");
+    /// Makes the directories of a new cluster.
+    pub fn add_cluster(&self, nodes: usize) -> io::Result<Directories> {
+        self.clusters.update(|count| count + 1);
+        let root = self.root.path().join(self.clusters.get().to_string());
+        fs::create_dir(&root)?;
+        let parent = self.mirror_ancestors(root.join("root"))?;
+
+        let directories = Directories { root, parent };
+        for node in 0..nodes {
+            fs::create_dir(directories.data(node))?;
+            self.mirror_source(&directories.work(node))?;
+        }
+        Ok(directories)
+    }
+
+    /// Returns the mirror of the directory above the source.
+    fn mirror_ancestors(&self, mut mirror: PathBuf) -> io::Result<PathBuf> {
         let mut original = PathBuf::from("/");
-        let mut below = source.parent().unwrap_or(source).iter().skip(1);
+        let mut below = self.source.parent().unwrap_or(&self.source).iter().skip(1);
         loop {
             let next = below.next();
-            fs::create_dir(&parent)?;
+            fs::create_dir(&mirror)?;
             for name in
                 list(&original).iter().filter_map(|path| path.file_name()).filter(|it| Some(*it) != next)
             {
-                symlink(original.join(name), parent.join(name))?;
+                symlink(original.join(name), mirror.join(name))?;
             }
-            let Some(next) = next else { break };
-            parent.push(next);
+            let Some(next) = next else { return Ok(mirror) };
+            mirror.push(next);
             original.push(next);
         }
-        Ok(Self { root, source: source.to_owned(), parent, entries, made: Cell::new(0) })
     }
 
-    /// Makes the directories of a new node.
-    pub fn add_node(&self) -> io::Result<NodeDirectories> {
-        self.made.update(|made| made + 1);
-        let name = format!("bellwether-node-{}", self.made.get());
-        let directories =
-            NodeDirectories { work: self.parent.join(&name), data: self.root.path().join(&name) };
-        fs::create_dir(&directories.data)?;
-        fs::create_dir(&directories.work)?;
-
+    fn mirror_source(&self, work: &Path) -> io::Result<()> {
+        fs::create_dir(work)?;
         for (path, kind) in &self.entries {
-            let (original, mirror) = (self.source.join(path), directories.work.join(path));
+            let (original, mirror) = (self.source.join(path), work.join(path));
             match kind {
                 Kind::Directory => fs::create_dir(mirror)?,
                 // A file that has gone or cannot be read is missing for the node as it is for the user.
@@ -84,20 +101,36 @@ impl Workspace {
                 Kind::Link => symlink(original, mirror)?,
             }
         }
-        Ok(directories)
+        Ok(())
     }
 }
 
-/// They are removed when this is dropped. That follows no link.
-pub struct NodeDirectories {
-    pub work: PathBuf,
-    pub data: PathBuf,
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        self.guard.take().into_iter().for_each(Guard::dismiss);
+    }
 }
 
-impl Drop for NodeDirectories {
+/// The directories of one cluster. They are removed when this is dropped, which follows no link.
+pub struct Directories {
+    root: PathBuf,
+    parent: PathBuf,
+}
+
+impl Directories {
+    pub fn work(&self, node: usize) -> PathBuf {
+        self.parent.join(format!("bellwether-{}", name(node)))
+    }
+
+    pub fn data(&self, node: usize) -> PathBuf {
+        self.root.join(name(node))
+    }
+}
+
+impl Drop for Directories {
     fn drop(&mut self) {
         // The workspace removes what is left.
-        let _ = [&self.work, &self.data].map(fs::remove_dir_all);
+        let _ = fs::remove_dir_all(&self.root);
     }
 }
 
@@ -142,13 +175,16 @@ fn plan(source: &Path) -> Vec<(PathBuf, Kind)> {
 /// Returns the rest of the budget, unless the tree exceeds it.
 fn plan_tree(path: &Path, mut budget: Budget, entries: &mut Vec<(PathBuf, Kind)>) -> Option<Budget> {
     let metadata = fs::symlink_metadata(path).ok()?;
-    let is_hidden = path.file_name().and_then(OsStr::to_str).is_some_and(|name| name.starts_with('.'));
+    // The hidden files of a home directory are secrets, and no part of a project.
+    let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+    let is_shared = path.ends_with(".git") || (is_hidden && path.parent() == std::env::home_dir().as_deref());
+    let is_compiled = metadata.permissions().mode() & 0o111 != 0 && metadata.len() > MAX_SCRIPT_BYTES;
     budget.entries = budget.entries.checked_sub(1)?;
 
-    if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES {
+    if metadata.is_file() && !is_shared && !is_compiled {
         budget.bytes = budget.bytes.checked_sub(metadata.len())?;
         entries.push((path.to_owned(), Kind::Copy));
-    } else if metadata.is_dir() && !is_hidden {
+    } else if metadata.is_dir() && !is_shared {
         entries.push((path.to_owned(), Kind::Directory));
         for child in list(path) {
             budget = plan_tree(&child, budget, entries)?;
@@ -167,29 +203,35 @@ mod tests {
     fn a_node_finds_the_files_of_the_project_and_changes_none() {
         let top = tempfile::tempdir().expect("a directory");
         let project = top.path().join("course/project");
-        for path in ["data/old.log", "../shared.py", "../../go.mod"] {
+        for path in ["data/old.log", ".raft/log", "../shared.py", "../../go.mod"] {
             let path = project.join(path);
             fs::create_dir_all(path.parent().expect("a parent")).expect("made");
             fs::write(path, "original").expect("written");
         }
+        File::create(project.join("large.db"))
+            .and_then(|file| file.set_len(2 * MAX_SCRIPT_BYTES))
+            .expect("made");
         fs::create_dir(project.join("modules")).expect("made");
         (0..=MAX_ENTRIES).for_each(|n| fs::write(project.join(format!("modules/{n}")), "").expect("written"));
 
         let workspace = Workspace::of(&project).expect("planned");
-        let [one, other] = [(); 2].map(|()| workspace.add_node().expect("made"));
-        for path in ["data/old.log", "data/new.log", "state.json"] {
-            fs::write(one.work.join(path), "changed").expect("written");
+        let [first, second] = [2, 1].map(|nodes| workspace.add_cluster(nodes).expect("made"));
+        for path in ["data/old.log", "data/new.log", ".raft/log", "large.db", "state.json", "../above.log"] {
+            fs::write(first.work(0).join(path), "changed").expect("written");
         }
 
-        for directory in [&other.work, &project] {
-            for path in ["data/old.log", "../shared.py", "../../go.mod", "../project/data/old.log"] {
+        for directory in [&first.work(1), &second.work(0), &project] {
+            for path in
+                ["data/old.log", ".raft/log", "../shared.py", "../../go.mod", "../project/data/old.log"]
+            {
                 assert_eq!(fs::read_to_string(directory.join(path)).expect(path), "original");
             }
             assert!(!directory.join("state.json").exists() && !directory.join("data/new.log").exists());
+            assert_eq!(fs::metadata(directory.join("large.db")).expect("a file").len(), 2 * MAX_SCRIPT_BYTES);
         }
-        assert!(one.work.join("modules").is_symlink());
+        assert!(!second.work(0).join("../above.log").exists() && first.work(0).join("modules").is_symlink());
 
-        drop((one, other));
+        drop((first, second));
         drop(workspace);
         assert!(project.join("modules/0").exists() && top.path().join("go.mod").exists());
     }

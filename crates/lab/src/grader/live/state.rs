@@ -127,8 +127,7 @@ fn messages(cluster: &Cluster<'_>, events: &Events, first: u64) -> Vec<Message> 
 fn kind(label: &str) -> &'static str {
     let label = label.to_lowercase();
     let is_pre_vote = ["prevote", "pre-vote", "pre_vote", "pre=true"].iter().any(|word| label.contains(word));
-    let has_entries =
-        label.contains("entries=") && !label.contains("entries=[]") && !label.contains("entries=null");
+    let has_entries = label.split("=[").skip(1).any(|list| !list.starts_with(']'));
     match () {
         () if is_pre_vote && !label.contains("vote=false") => "prevote",
         () if is_vote(&label) => "vote",

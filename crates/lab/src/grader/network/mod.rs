@@ -10,6 +10,8 @@ mod transcript;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::future::select_all;
+
 pub use self::relay::{Direction, Link, Rule};
 use super::name;
 use super::timeline::Timeline;
@@ -45,6 +47,23 @@ impl Network {
     /// All times from now on, for a hold.
     pub fn from_now(&self) -> Range<Duration> {
         self.timeline.now()..Duration::MAX
+    }
+
+    /// The two ways on which bytes travel from one node to another.
+    fn ways(&self, from: usize, to: usize) -> [(&Link, Direction); 2] {
+        [(self.link(from, to), Direction::Call), (self.link(to, from), Direction::Reply)]
+    }
+
+    /// Holds all that one node sends to another in this span, whoever has called, and releases the rest.
+    pub fn hold(&self, from: usize, to: usize, span: Range<Duration>) {
+        self.ways(from, to).into_iter().for_each(|(link, direction)| link.hold(direction, span.clone()));
+    }
+
+    /// Returns when one node has sent anything to another from now on.
+    pub async fn until_sent(&self, from: usize, to: usize) {
+        let now = self.timeline.now();
+        select_all(self.ways(from, to).map(|(link, direction)| Box::pin(link.until_sent(direction, now))))
+            .await;
     }
 
     /// Cuts the links between a node and all others, which reach each other. Clients still reach all nodes.

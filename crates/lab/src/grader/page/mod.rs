@@ -55,7 +55,7 @@ pub fn page(report: &Report) -> String {
 }
 
 const LEGEND: &str = r#"<p class="legend">Scroll up for earlier events; time is not to scale, and repeated messages are left out. Point at an arrow for its text.
-A lane shows a <span class="leader">leader</span>, <span class="candidate">candidate</span> or <span class="follower">follower</span>, and each term has its own colour.
+A lane shows a <span class="leader">leader</span>, <span class="candidate">candidate</span>, <span class="follower">follower</span> or <span class="frozen">frozen</span> node, and each term has its own colour.
 <span class="call">Clients</span>, <span class="vote">votes</span>, <span class="late">late</span> and <span class="lost">lost</span> messages,
 <span class="proof">the evidence</span>, <span class="contradiction">the contradiction</span>.</p>"#;
 

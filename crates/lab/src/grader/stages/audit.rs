@@ -66,7 +66,7 @@ impl Trial<'_> {
         reads.sort_by_key(|read| read.value().flatten().is_some());
         let says: Vec<String> =
             reads.iter().map(|read| format!("{} {}", name(read.node), returned(read))).collect();
-        let expected = format!("all nodes agree on {key}, which only the old leader was asked to write");
+        let expected = format!("all nodes agree on {key}, which the old leader was asked to write");
         Err(Flaw::new(expected, says.join(", "), hint).shown_by(&reads))
     }
 

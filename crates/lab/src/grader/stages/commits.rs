@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::future::{select_ok, try_join_all};
+
 use super::super::call::{Call, Request};
 use super::super::name;
 use super::super::network::{Direction, Rule};
@@ -9,10 +11,10 @@ use super::waits::{NO_ELECTION, QUICK_INTERVAL};
 use super::{Coverage, Graded, Trial};
 
 pub const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it.";
-const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start.";
+const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node, a follower too, must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start.";
 const ONLY_INDEX_CHECKED: &str = "The old leader acknowledged a write whose entry was overwritten. The commit index passed that entry's index, but with the new leader's entry in its place. Before you answer, check that the entry at that index still has your term.";
 const APPLIED_TOO_EARLY: &str = "The old leader applied an entry that was never committed. Apply entries only up to the commit index, and let a follower commit only entries that the leader's request has confirmed.";
-const FIGURE_8: &str = "This is figure 8 of the Raft paper. A leader committed an entry of an earlier term because a majority had it, but a node with a later last term could still win and overwrite it. Count copies only for an entry of the leader's own term, which commits all before it.";
+const FIGURE_8: &str = "This is figure 8 of the Raft paper. A leader committed an entry of an earlier term because a majority had it, but a node with a later last term could still win and overwrite it. Count copies only for an entry of the leader's own term, which commits all before it. A follower applies an entry only when the leader's commit index has reached it.";
 
 /// The time in which a leader appends a write that it cannot commit.
 const APPEND_TIME: Duration = Duration::from_millis(150);
@@ -37,6 +39,10 @@ pub async fn durability(trial: &Trial<'_>) -> Graded {
     let write = trial.write_new(&all, "kept").await?;
     trial.suspect(NOT_SAVED);
     all.iter().for_each(|node| trial.kill(*node));
+    // The followers return first, because the leader may be the only one that saves its log.
+    let followers = trial.others(write.node);
+    try_join_all(followers.iter().map(|node| trial.start(*node))).await?;
+    trial.audit(&followers, &[&write]).await?;
     trial.whole().await?;
     trial.audit(&all, &[&write]).await
 }
@@ -86,13 +92,13 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
         trial.network.cut_all();
         trial.call_within(APPEND_TIME, first, Request::put(&key, "yes")).await;
 
-        if trial.favour(rival, voter).await.is_none() {
+        if !trial.favour(rival, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         trial.network.cut_all();
         trial.call_within(APPEND_TIME, rival, Request::put(&trial.key("rival"), "yes")).await;
 
-        if trial.favour(first, voter).await.is_none() {
+        if !trial.favour(first, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         let Some(applied) = copy_until_applied(trial, first, voter, &key).await else {
@@ -101,7 +107,7 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
 
         // If an entry of the new term has reached the voter too, the old one is safe, and the rival cannot win.
         trial.suspect(FIGURE_8);
-        if trial.favour(rival, voter).await.is_some() {
+        if trial.favour(rival, voter).await.is_won() {
             let pair = trial.connect_pair(rival, voter);
             trial.leader_among(&pair, NO_ELECTION).await?;
             trial.audit(&pair, &[&applied]).await?;
@@ -111,7 +117,7 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.rounds(round).await
 }
 
-/// Lets a leader send its entries until it has applied `key`, and no longer. Returns the read that shows it.
+/// Lets a leader send its entries until it or the follower has applied `key`, and no longer. Returns the read that shows it.
 async fn copy_until_applied(trial: &Trial<'_>, leader: usize, follower: usize, key: &str) -> Option<Call> {
     // With a delay, the cut catches the next request of a leader that sends one entry at a time.
     let delay = (trial.timeout() / 10).min(Duration::from_millis(100));
@@ -122,8 +128,14 @@ async fn copy_until_applied(trial: &Trial<'_>, leader: usize, follower: usize, k
 
     let has_value = |reads: &[Call]| reads[0].value().flatten().map(drop);
     let read = Request::Read(key.to_owned());
-    let applied =
-        trial.until_every(QUICK_INTERVAL, &[leader], &read, trial.longest_timeout(), has_value).await;
+    // Each is asked by itself, because a leader may answer no read before it has committed an entry of its term.
+    let watch = |node: usize| {
+        let read = &read;
+        Box::pin(async move {
+            trial.until_every(QUICK_INTERVAL, &[node], read, trial.longest_timeout(), has_value).await
+        })
+    };
+    let applied = select_ok([leader, follower].map(watch)).await;
     trial.network.set(|_, _| Rule::cut_if(true));
-    applied.ok().map(|((), mut reads)| reads.remove(0))
+    applied.ok().map(|(((), mut reads), _)| reads.remove(0))
 }

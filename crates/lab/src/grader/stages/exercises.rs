@@ -154,13 +154,14 @@ pub async fn partition(trial: &Trial<'_>) -> Graded {
     trial.network.isolate(old);
     let stray = trial.key("stray");
     let hint = "Messages to a node that is cut off get no answer at all. So each needs a timeout, and an election must not wait for all nodes.";
-    let (_, _, elected) = tokio::join!(
+    let (minority, _, elected) = tokio::join!(
         trial.call(old, Request::put(&key, "minority")),
         trial.call(old, Request::put(&stray, "minority")),
         trial.leader_among(&rest, hint)
     );
     elected?;
     let majority = trial.replicate(&rest, &key, "majority").await?;
+    let only_majority = trial.replicate(&rest, &trial.key("paid"), "yes").await?;
 
     if let Some(write) = trial.late_acknowledgement(old, Request::put(&key, "minority"), cut_at).await {
         let expected = "a leader that is cut off refuses writes after two timeouts at the latest";
@@ -171,7 +172,12 @@ pub async fn partition(trial: &Trial<'_>) -> Graded {
     trial.network.heal();
     trial.whole().await?;
     let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data.";
-    trial.copies(&all, &majority, hint).await?;
+    // A write without an answer may still take effect, so a node may pass it on to the new leader.
+    match minority.is_success() {
+        true => trial.copies(&all, &majority, hint).await?,
+        false => trial.copies(&all, &only_majority, hint).await?,
+    }
+    trial.agree_on(&all, &key, trial.patience(), hint).await?;
     trial.agree_on(&all, &stray, trial.patience(), hint).await
 }
 

@@ -5,6 +5,7 @@ use tokio::time::sleep;
 
 use super::super::call::{Call, Request};
 use super::super::name;
+use super::steering::Campaign;
 use super::waits::{NO_ELECTION, QUICK_INTERVAL};
 use super::{Coverage, Graded, Trial};
 
@@ -16,28 +17,43 @@ const LONGEST_LOG_WINS: &str = "The longest log won the election, although its l
 const NO_PREVIOUS_TERM_CHECK: &str = "The old leader kept entries of its own term in place of the new leader's. A follower must refuse entries unless it has the previous entry with the same term (prevLogIndex and prevLogTerm), and must delete an entry that conflicts with a new one, and all that follow it.";
 
 /// A follower misses a write, and then asks the only other node that has it for its vote.
-pub async fn stale_candidate(trial: &Trial<'_>) -> Graded {
-    let [stale, _] = trial.shuffled_others(trial.settle().await?);
-    trial.network.isolate(stale);
-    let write = trial.write_new(&trial.others(stale), "paid").await?;
-    expect_defeat(trial, stale, &write, NO_UP_TO_DATE_CHECK).await
+pub async fn stale_candidate(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |_| {
+        let [stale, _] = trial.shuffled_others(trial.settle().await?);
+        trial.network.isolate(stale);
+        let write = trial.write_new(&trial.others(stale), "paid").await?;
+        expect_defeat(trial, stale, &write, NO_UP_TO_DATE_CHECK).await
+    };
+    trial.rounds(round).await
 }
 
 /// An old leader with many entries that nobody else has asks for the vote of a node with fewer, but newer ones.
-pub async fn long_log(trial: &Trial<'_>) -> Graded {
-    let fork = Fork::make(trial).await?;
-    expect_defeat(trial, fork.old_leader, &fork.write, LONGEST_LOG_WINS).await
+pub async fn long_log(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |_| {
+        let fork = Fork::make(trial).await?;
+        expect_defeat(trial, fork.old_leader, &fork.write, LONGEST_LOG_WINS).await
+    };
+    trial.rounds(round).await
 }
 
 /// `candidate` lacks `write`, so the follower that has it must refuse its vote.
-async fn expect_defeat(trial: &Trial<'_>, candidate: usize, write: &Call, hint: &'static str) -> Graded {
+async fn expect_defeat(
+    trial: &Trial<'_>,
+    candidate: usize,
+    write: &Call,
+    hint: &'static str,
+) -> Graded<Coverage> {
     let voter = third(candidate, write.node);
-    let Some(victory) = trial.favour(candidate, voter).await else { return Ok(()) };
+    let victory = match trial.favour(candidate, voter).await {
+        Campaign::Won(victory) => *victory,
+        Campaign::Lost => return Ok(Coverage::Tested),
+        Campaign::Silent => return Ok(Coverage::Untested),
+    };
 
     // Other protocols than Raft let a winner fetch what it lacks, so only the loss is a fault.
     trial.suspect(hint);
     let pair = trial.connect_pair(candidate, voter);
-    trial.audit(&pair, &[write]).await.map_err(|mut flaw| {
+    trial.audit(&pair, &[write]).await.map(Coverage::from).map_err(|mut flaw| {
         flaw.evidence.insert(flaw.evidence.len().saturating_sub(1), victory);
         flaw
     })

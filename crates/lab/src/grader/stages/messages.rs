@@ -6,10 +6,11 @@ use tokio::time::{sleep, timeout};
 
 use super::super::call::{Call, Request};
 use super::super::name;
-use super::super::network::{Direction, Link, Rule};
+use super::super::network::{Direction, Rule};
 use super::commits::NO_MAJORITY;
 use super::logs::third;
 use super::steering::HANDLING;
+use super::votes::expect_one_leader;
 use super::waits::{QUICK_INTERVAL, SLACK};
 use super::{Coverage, Flaw, Graded, Trial};
 
@@ -17,11 +18,13 @@ const TRUNCATES_ON_STALE_APPEND: &str = "A late request made the follower trunca
 const OLD_TERM_ACCEPTED: &str = "A follower accepted a late request from the leader of an older term, and overwrote newer entries. Refuse every request whose term is less than your own.";
 const MATCH_INDEX_FROM_LOG: &str = "The leader took the reply to an earlier request as proof for its whole log, which had grown since. Set matchIndex from the request that was answered: prevLogIndex plus the number of its entries.";
 
+const OLD_VOTE_COUNTED: &str = "A candidate counted a vote that was given for an earlier term. When a reply arrives, check that you are still a candidate in the term of its request.";
+
 impl Trial<'_> {
-    /// Waits until bytes have been sent on a link from now on, and for the rest of their message. A leader sends
-    /// something several times in a timeout.
-    pub async fn next_message(&self, link: &Link, direction: Direction) -> bool {
-        let sent = timeout(self.longest_timeout(), link.until_sent(direction, self.timeline().now())).await;
+    /// Waits until one node sends something to another, and for the rest of that message. A leader and its follower
+    /// do that several times in a timeout.
+    pub async fn next_message(&self, from: usize, to: usize) -> bool {
+        let sent = timeout(self.longest_timeout(), self.network.until_sent(from, to)).await;
         sleep(QUICK_INTERVAL).await;
         sent.is_ok()
     }
@@ -36,12 +39,12 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
         trial.network.isolate(other);
 
         // Right after a heartbeat, the next request is the one with the write.
-        trial.next_message(link, Direction::Reply).await;
+        trial.next_message(follower, leader).await;
         let held_from = trial.timeline().now();
         link.hold(Direction::Call, held_from..Duration::MAX);
         trial.timeline().note_fault(format!("the next request of {} is held up on its way", name(leader)));
         let overtaking = async {
-            trial.next_message(link, Direction::Call).await;
+            trial.next_message(leader, follower).await;
             link.hold(Direction::Call, held_from..trial.timeline().now());
             let request = Request::put(&trial.key("paid"), "yes");
             Ok(trial.call_within(trial.longest_timeout() + SLACK, leader, request).await)
@@ -71,6 +74,8 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
 pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     let old = trial.settle().await?;
     let rest = trial.others(old);
+    // Right after a heartbeat, the next requests are those with the write.
+    trial.next_message(rest[0], old).await;
     let held = trial.network.from_now();
     trial.network.set(|from, to| match from == old {
         true => Rule::holding(Direction::Call, held.clone()),
@@ -104,50 +109,93 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     trial.audit(&trial.connect_pair(old, follower), &[&write]).await
 }
 
-/// The reply for one entry arrives when the leader has appended another, which no follower has.
 pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
-    let round = async |_| {
-        let leader = trial.settle().await?;
-        let [follower, _] = trial.shuffled_others(leader);
-        let link = trial.network.link(leader, follower);
-        trial.network.set(|from, to| Rule::cut_if((from, to) != (leader, follower)));
-        trial.next_message(link, Direction::Reply).await;
-        link.hold(Direction::Reply, trial.network.from_now());
-        trial.timeline().note_fault(format!(
-            "{} reaches only {}, whose replies are held up",
-            name(leader),
-            name(follower)
-        ));
+    let coverage = trial.rounds(async |_| late_confirmation(trial).await).await?;
+    // Most nodes have given up on a request by their next term, which is just as good.
+    trial.rounds(async |_| late_vote(trial).await.map(Coverage::from)).await?;
+    Ok(coverage)
+}
 
-        let releasing = async {
-            sleep(HANDLING).await;
-            let released_at = trial.timeline().now();
-            link.release(Direction::Reply);
-            sleep(HANDLING).await;
-            Ok(released_at)
-        };
-        let appending = async {
-            let has_reply = trial.next_message(link, Direction::Reply).await;
-            link.hold(Direction::Call, trial.network.from_now());
-            trial.timeline().note_fault(format!("no further request of {} arrives anywhere", name(leader)));
-            let second = Request::put(&trial.key("second"), "yes");
-            Ok((has_reply, trial.while_pending(leader, second, releasing).await?))
-        };
-        let first = Request::put(&trial.key("first"), "yes");
-        let (first, (has_reply, (second, released_at))) =
-            trial.while_pending(leader, first, appending).await?;
+/// The reply for one entry arrives when the leader has appended another, which no follower has.
+async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
+    let leader = trial.settle().await?;
+    let [follower, other] = trial.shuffled_others(leader);
+    let network = &trial.network;
+    network.isolate(other);
+    trial.next_message(follower, leader).await;
+    network.hold(follower, leader, network.from_now());
+    trial.timeline().note_fault(format!("the replies of {} are held up on their way", name(follower)));
 
-        if second.is_success() {
-            let happened = format!(
-                "{} acknowledged {}, of which no byte had reached another node",
-                name(leader),
-                second.key()
-            );
-            let hint = if second.ended < released_at { NO_MAJORITY } else { MATCH_INDEX_FROM_LOG };
-            return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
-                .shown_by([&second]));
-        }
-        Ok(Coverage::tested_if(has_reply && first.is_success()))
+    let releasing = async {
+        sleep(HANDLING).await;
+        let released_at = trial.timeline().now();
+        network.hold(follower, leader, Default::default());
+        sleep(HANDLING).await;
+        Ok(released_at)
     };
-    trial.rounds(round).await
+    let appending = async {
+        let has_reply = trial.next_message(follower, leader).await;
+        network.hold(leader, follower, network.from_now());
+        trial.timeline().note_fault(format!("no further request of {} arrives anywhere", name(leader)));
+        let second = Request::put(&trial.key("second"), "yes");
+        Ok((has_reply, trial.while_pending(leader, second, releasing).await?))
+    };
+    let first = Request::put(&trial.key("first"), "yes");
+    let (first, (has_reply, (second, released_at))) = trial.while_pending(leader, first, appending).await?;
+
+    if second.is_success() {
+        let happened = format!(
+            "{} acknowledged {}, of which no byte had reached another node",
+            name(leader),
+            second.key()
+        );
+        let hint = if second.ended < released_at { NO_MAJORITY } else { MATCH_INDEX_FROM_LOG };
+        return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
+            .shown_by([&second]));
+    }
+    Ok(Coverage::tested_if(has_reply && first.is_success()))
+}
+
+/// A vote arrives when its candidate has begun the next term. If that makes it the leader, the others elect a second one.
+async fn late_vote(trial: &Trial<'_>) -> Graded {
+    let agreement = trial.whole().await?;
+    let (voter, old_term) = (agreement.leader, agreement.of_leader().term());
+    let [candidate, other] = trial.shuffled_others(voter);
+    let network = &trial.network;
+    let limit = trial.longest_timeout();
+
+    sleep(trial.timeout() / 2).await;
+    network.isolate(other);
+    trial.freeze(other);
+    network.hold(voter, candidate, network.from_now());
+    trial.timeline().note_fault(format!(
+        "all that {} sends to {} is held up on its way",
+        name(voter),
+        name(candidate)
+    ));
+
+    let has_voted = |statuses: &[Call]| statuses[0].term().filter(|term| Some(*term) > old_term);
+    let Ok((term, _)) = trial.until_every(HANDLING, &[voter], &Request::Status, limit, has_voted).await
+    else {
+        return Ok(());
+    };
+    network.hold(candidate, voter, network.from_now());
+    trial.freeze(voter);
+
+    let has_moved_on = |statuses: &[Call]| (statuses[0].term() > Some(term)).then_some(());
+    drop(trial.until_every(HANDLING, &[candidate], &Request::Status, limit, has_moved_on).await);
+    network.hold(voter, candidate, Default::default());
+    let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
+    if trial.until_every(HANDLING, &[candidate], &Request::Status, HANDLING * 5, leads).await.is_err() {
+        return Ok(());
+    }
+
+    // The voter must ask before the other node can begin a term of its own.
+    let pair = trial.connect_pair(voter, other);
+    network.link(other, voter).change(|rule| rule.is_cut = true);
+    trial.thaw(other);
+    trial.thaw(voter);
+    let any_leads = |statuses: &[Call]| statuses.iter().any(Call::leads).then_some(());
+    drop(trial.until(&pair, &Request::Status, limit, any_leads).await);
+    expect_one_leader(trial, OLD_VOTE_COUNTED)
 }

@@ -8,12 +8,13 @@
 //! - `commits`: when a write may be acknowledged or applied;
 //! - `messages`: requests and replies that arrive late;
 //! - `votes`: one vote in each term;
-//! - `reads`: the newest value, also under random faults.
+//! - `reads`: the newest value, also under random faults, for which it has `clients`.
 //!
 //! They share `waits` for results, `steering` to choose the winner of an election, and `audit` to look for lost writes.
 
 mod audit;
 mod chapter;
+mod clients;
 mod commits;
 mod exercises;
 mod flaw;
@@ -105,7 +106,7 @@ pub static STAGES: [Stage; 23] = stages! {
     Raft "healing", "an overwritten write has no effect", "the Raft paper, 5.3 and 8", FAILOVER, commits::healing;
     Raft "late-message", "a late request removes no entries", "the Raft paper, figure 2", FAILOVER, messages::late_message;
     Raft "late-leader", "a request of an old term is refused", "the Raft paper, 5.1", FAILOVER, messages::late_leader;
-    Raft "late-reply", "a reply confirms only what was sent", "the Raft paper, figure 2", None, messages::late_reply;
+    Raft "late-reply", "a reply counts only for its request", "the Raft paper, figure 2", FAILOVER, messages::late_reply;
     Raft "two-candidates", "a node votes once in a term", "the Raft paper, 5.2", FAILOVER, votes::two_candidates;
     Raft "saved-vote", "a vote survives a crash", "the Raft paper, figure 2", FAILOVER, votes::saved_vote;
     Raft "figure-8", "a majority does not commit an old entry", "the Raft paper, 5.4.2", FAILOVER, commits::figure_8;

@@ -6,6 +6,7 @@
 //! The candidate's calls pass one by one, each after the grader has seen that it does not lead yet. So the voter gets
 //! the request for its vote, but none of the new leader's entries, until the stage wants that.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -13,11 +14,29 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::call::{Call, Request};
 use super::super::name;
 use super::super::network::{Direction, Rule};
+use super::super::timeline::Exchange;
 use super::Trial;
 use super::waits::{POLL_INTERVAL, names};
 
 /// The time for a message that has passed a link to be handled, even on a busy machine.
 pub const HANDLING: Duration = Duration::from_millis(40);
+
+/// A node whose timeouts are spread more widely than usual gets the time for an election this often.
+const WIDE_TIMEOUTS: usize = 3;
+
+pub enum Campaign {
+    /// With the status that shows it. The winner's calls since then are held.
+    Won(Box<Call>),
+    Lost,
+    /// The candidate has not asked for the vote.
+    Silent,
+}
+
+impl Campaign {
+    pub fn is_won(&self) -> bool {
+        matches!(self, Self::Won(_))
+    }
+}
 
 impl Trial<'_> {
     /// The time in which a node that hears no leader begins an election. Random timeouts may be twice the nominal one.
@@ -57,9 +76,8 @@ impl Trial<'_> {
         }
     }
 
-    /// Gives `candidate` its best chance to win with the vote of `voter`, while the third node is cut off. If it wins,
-    /// this returns its status, and its calls since then are held.
-    pub async fn favour(&self, candidate: usize, voter: usize) -> Option<Call> {
+    /// Gives `candidate` its best chance to win with the vote of `voter`, while the third node is cut off.
+    pub async fn favour(&self, candidate: usize, voter: usize) -> Campaign {
         self.waits(&format!("{} to ask {} for its vote", name(candidate), name(voter)));
         self.network.set(|_, _| Rule::cut_if(true));
         self.timeline().note_fault(format!(
@@ -72,6 +90,7 @@ impl Trial<'_> {
         let limit = self.longest_timeout() * 3 / 2;
 
         // Some nodes send a reply as a call of their own, so the second attempt lets the voter call, too.
+        let mut result = Campaign::Silent;
         for may_voter_call in [false, true] {
             // An old leader must first hear that its term is over.
             let voters_term = self.ask(voter, Request::Status).await.term();
@@ -79,23 +98,34 @@ impl Trial<'_> {
             let is_informed =
                 |status: &Call| has_won(status) || (!status.leads() && status.term() >= voters_term);
             let status = self.pass_calls_until(candidate, voter, limit, is_informed).await;
-            if status.as_ref().is_some_and(has_won) {
-                return status;
+            if let Some(victory) = status.filter(has_won) {
+                return Campaign::Won(Box::new(victory));
             }
 
             let term = self.give_head_start(candidate, voter).await;
+            let opened_at = self.timeline().now();
             self.open_for_votes(candidate, voter, may_voter_call);
-            let has_lost = |status: &Call| {
-                status.term() > Some(term + 1)
-                    || status.meaning.leader == Some(voter) && may_voter_call && status.term() > Some(term)
+            let is_decided = |status: &Call| {
+                let follows_voter = status.meaning.leader == Some(voter) && status.term() > Some(term);
+                has_won(status) || follows_voter || status.term() > Some(term + 1)
             };
-            let status =
-                self.pass_calls_until(candidate, voter, limit, |it| has_won(it) || has_lost(it)).await;
-            if status.as_ref().is_some_and(has_won) {
-                return status;
+            for _ in 0..WIDE_TIMEOUTS {
+                let status = self.pass_calls_until(candidate, voter, limit, is_decided).await;
+                if let Some(victory) = status.filter(has_won) {
+                    return Campaign::Won(Box::new(victory));
+                }
+                if self.has_sent(candidate, opened_at..self.timeline().now().saturating_sub(HANDLING * 4)) {
+                    result = Campaign::Lost;
+                    break;
+                }
             }
         }
-        None
+        result
+    }
+
+    fn has_sent(&self, node: usize, span: Range<Duration>) -> bool {
+        let is_its = |exchange: &Exchange| exchange.from == node && span.contains(&exchange.request.sent);
+        self.timeline().read(|events| events.exchanges.iter().any(is_its))
     }
 
     fn open_for_votes(&self, candidate: usize, voter: usize, may_voter_call: bool) {
@@ -112,16 +142,18 @@ impl Trial<'_> {
         let goal = self.ask(voter, Request::Status).await.term().unwrap_or_default() + 2;
         self.freeze(voter);
 
-        // With pre-votes, no term rises.
+        // A node that asks without raising its term has pre-votes, and needs no head start.
         let mut term = self.ask(candidate, Request::Status).await.term().unwrap_or_default();
-        for _ in 0..4 {
-            let risen = |statuses: &[Call]| statuses[0].term().filter(|now| *now > term);
+        for _ in 0..2 * WIDE_TIMEOUTS {
             if term >= goal {
                 break;
             }
+            let began = self.timeline().now();
+            let risen = |statuses: &[Call]| statuses[0].term().filter(|now| *now > term);
             match self.until(&[candidate], &Request::Status, self.longest_timeout(), risen).await {
                 Ok((now, _)) => term = now,
-                Err(_) => break,
+                Err(_) if self.has_sent(candidate, began + HANDLING..Duration::MAX) => break,
+                Err(_) => {}
             }
         }
 

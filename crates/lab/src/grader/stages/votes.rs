@@ -3,6 +3,7 @@
 //! The grader freezes both followers until their timers have run out, so each begins the next term as soon as it goes
 //! on. They reach only the third node, the *voter*. That is the old leader, which a restart has made a follower.
 
+use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::super::call::{Call, Request, Role};
@@ -13,6 +14,7 @@ use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
 
 const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term.";
+const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote.";
 const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,39 @@ enum Between {
 pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Nothing).await).await?;
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Heartbeats).await).await?;
+    trial.rounds(async |_| crossed_requests(trial).await).await?;
     Ok(together.max(in_turn))
+}
+
+/// The two candidates ask each other instead of the voter.
+async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
+    let agreement = trial.whole().await?;
+    let old_term = agreement.of_leader().term();
+    let pair @ [one, other] = trial.shuffled_others(agreement.leader);
+    freeze_until_timeout(trial, pair, None).await;
+
+    let held = trial.network.from_now();
+    trial.network.set(|from, to| match pair.contains(&from) && pair.contains(&to) {
+        true => Rule::holding(Direction::Call, held.clone()),
+        false => Rule::cut_if(true),
+    });
+    trial
+        .timeline()
+        .note_fault(format!("only {} reach each other, and their timers have run out", names(pair)));
+    pair.into_iter().for_each(|node| trial.thaw(node));
+
+    // Only the requests for votes pass, because a heartbeat would depose a second leader before anybody sees it.
+    let ways = [(one, other), (other, one)];
+    let limit = trial.longest_timeout();
+    let is_campaigning = |status: &Call| status.term() > old_term;
+    let statuses =
+        join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, limit, is_campaigning))).await;
+    join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, HANDLING * 8, Call::leads))).await;
+
+    expect_one_leader(trial, OWN_VOTE_FORGOTTEN)?;
+    let has_asked =
+        |status: &Option<Call>| status.as_ref().is_some_and(|it| it.meaning.role != Some(Role::Follower));
+    Ok(Coverage::tested_if(statuses.iter().all(has_asked)))
 }
 
 pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
@@ -88,8 +122,13 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     // A candidate that is refused stays in its term until it times out.
     let asked = trial.pass_calls_until(second, voter, limit, |status| status.term() >= victory.term()).await;
     let is_decided = |status: &Call| status.leads() || status.term() > victory.term();
-    trial.pass_calls_until(second, voter, trial.timeout(), is_decided).await;
-    expect_one_leader(trial, if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES })?;
+    trial.pass_calls_until(second, voter, (trial.timeout() / 2).max(HANDLING * 6), is_decided).await;
+    let hint = if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES };
+    expect_one_leader(trial, hint).map_err(|flaw| flaw.about(voter))?;
+
+    // The loser is still a candidate when it hears the winner.
+    trial.network.heal();
+    trial.whole().await?;
 
     let asked = if order == Order::Together { asked_at } else { asked };
     let is_rival =
@@ -97,17 +136,22 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     Ok(Coverage::tested_if(asked.is_some_and(is_rival)))
 }
 
-/// Leaves the candidates frozen, and their calls to the voter held.
-async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
-    trial.waits(&format!("the timers of {} to run out", names(candidates)));
+/// Cuts all links, and freezes these nodes until their timers have run out. The `victim` is killed meanwhile.
+async fn freeze_until_timeout(trial: &Trial<'_>, nodes: [usize; 2], victim: Option<usize>) {
+    trial.waits(&format!("the timers of {} to run out", names(nodes)));
     // The logs must be equal, and no heartbeat may wait in a socket.
     sleep(trial.timeout() / 2).await;
     trial.network.set(|_, _| Rule::cut_if(true));
     sleep(HANDLING).await;
-    candidates.into_iter().for_each(|node| trial.freeze(node));
 
-    trial.kill(voter);
+    nodes.into_iter().for_each(|node| trial.freeze(node));
+    victim.into_iter().for_each(|node| trial.kill(node));
     sleep(trial.longest_timeout()).await;
+}
+
+/// Leaves the candidates frozen, and their calls to the voter held.
+async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
+    freeze_until_timeout(trial, candidates, Some(voter)).await;
     trial.start(voter).await?;
     trial.ask(voter, Request::Status).await;
 
@@ -128,9 +172,8 @@ async fn interlude(trial: &Trial<'_>, between: Between, leader: usize, voter: us
     match between {
         Between::Nothing => {}
         Between::Heartbeats => {
-            let link = trial.network.link(leader, voter);
-            link.release(Direction::Call);
-            trial.next_message(link, Direction::Reply).await;
+            trial.network.link(leader, voter).release(Direction::Call);
+            trial.next_message(voter, leader).await;
         }
         Between::Crash => {
             trial.kill(voter);

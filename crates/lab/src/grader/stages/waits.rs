@@ -20,7 +20,8 @@ const MIN_PATIENCE: Duration = Duration::from_secs(8);
 /// has had a leader keep rising, it gets the usual time this often.
 const SPOILED_ELECTIONS: usize = 4;
 
-pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader.";
+pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
+const REFUSED_READ: &str = "Every node, a follower too, must answer a plain read from its own copy, even if that is stale. The grader has no other way to see that copy.";
 const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
 /// A leader on which some nodes agree, and the statuses that show it.
@@ -111,7 +112,7 @@ impl Trial<'_> {
         self.start_all().await?;
         let hint = "A node that hears no leader for its timeout must start an election, and so must a candidate that has not won.";
         let agreed = self.leader_among(&self.all(), hint).await;
-        agreed.map_err(|flaw| flaw.fatal_if(!self.has_agreed.get()))
+        agreed.map_err(|flaw| flaw.fatal_if(self.timeline().last_election().is_none()))
     }
 
     /// Waits until these nodes agree on one of them as their leader. `hint` is for the case that none leads.
@@ -174,6 +175,11 @@ impl Trial<'_> {
                 ),
                 "A node ignores a leader of an older term, and then times out again. Return the term in the reply to each heartbeat: a leader that sees a later one must adopt it, and win a term above it.",
                 Some(stray),
+            ),
+            (_, _, [leader]) if stray.is_some_and(|it| it.meaning.role == Some(Role::Candidate)) => (
+                format!("{} leads, but {} stays a candidate", name(*leader), names(stray.map(|it| it.node))),
+                "A candidate that hears from a leader of its own term has lost the election, and must become a follower, although the term has not risen.",
+                stray,
             ),
             (_, _, [leader]) => (
                 format!("{} leads, but {} does not follow it", name(*leader), names(stray.map(|it| it.node))),
@@ -264,6 +270,7 @@ impl Trial<'_> {
         let result = value.as_ref().map_or("no value".to_owned(), ToString::to_string);
         let expected =
             format!("every running node returns {result} for {} within {:.0?}", write.key(), self.patience());
+        let hint = if stale.value().is_some() { hint } else { REFUSED_READ };
         let flaw = Flaw::new(expected, format!("{} {}", name(stale.node), returned(stale)), hint);
         // An election can lose a write that was acknowledged a moment before, which the chapter allows.
         Err(if last_write == write.began { flaw } else { flaw.perhaps_by_chance() }.shown_by([write, stale]))
