@@ -113,9 +113,12 @@ def test_a_wrong_endpoint_is_named(endpoints):
 
 
 def test_endpoints_of_two_clusters_are_refused(cluster):
-    with Cluster("--nodes=1") as stranger, Client(cluster.endpoints + stranger.endpoints) as client:
-        with pytest.raises(bellwether.RefusedError, match="different clusters"):
-            client.put("a", 1)
+    with (
+        Cluster("--nodes=1") as stranger,
+        Client(cluster.endpoints + stranger.endpoints) as client,
+        pytest.raises(bellwether.RefusedError, match="different clusters"),
+    ):
+        client.put("a", 1)
 
 
 def test_it_does_not_fail_over_to_a_stranger(cluster):

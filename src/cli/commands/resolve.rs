@@ -142,7 +142,8 @@ fn plan<'a>(
     }
 
     // A cluster that serves needs no word.
-    let sides = conflict.sides.iter().filter(|side| !side.is_silent && !(*side == kept && side.is_serving));
+    let answering = conflict.sides.iter().filter(|side| !side.is_silent);
+    let sides = answering.filter(|side| *side != kept || !side.is_serving);
     let mut listed: Vec<(&Side, &SideNode)> =
         sides.flat_map(|side| side.nodes.iter().map(move |node| (side, node))).collect();
     listed.sort_by_key(|(side, node)| (*side != kept, node.node_id != name));

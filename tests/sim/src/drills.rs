@@ -156,9 +156,10 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
             script(&mut plan, [apart, copy, restart(2600), restart(7000), heal_all_but_first(8000)].concat());
         }
         Bug::RefusalForgotten => {
-            // The copy is from the last run, so only the leader can tell. It is gone when the copy starts again.
-            let copy = [(FOUNDED, Fault::Copy(1)), (5000, Fault::RollBack(1, When::Always))];
-            let apart = [(3000, Fault::Partition(Whom::Node(2)))];
+            // The copy is from the last run, and newer than all that the third node has heard, so only the leader can
+            // tell. It is gone when the copy starts again.
+            let copy = [(3000, Fault::Copy(1)), (5000, Fault::RollBack(1, When::Always))];
+            let apart = [(FOUNDED, Fault::Partition(Whom::Node(2)))];
             script(&mut plan, [&copy[..], &apart, &heal_all_but_first(6000)].concat());
         }
         Bug::StartNotChecked => {
@@ -166,9 +167,12 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
             // The leader answers late, because its refusal ends the clone, and the third node first waits for an
             // answer from the original's address.
             let down = [(4500, Fault::Crash(Whom::Node(1))), (8000, Fault::Restart)];
-            let clone = [(FOUNDED, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))];
-            let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 1300, clock_goes_on: true }))];
-            script(&mut plan, [&down[..], &clone, &late].concat());
+            let clone = [(3000, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))];
+            let apart = [(FOUNDED, Fault::Partition(Whom::Node(2))), (4600, Fault::Heal)];
+            let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 2000, clock_goes_on: true }))];
+            // The refused clone cannot take its registration back, because the third node is cut off by then.
+            let gone = [(6900, Fault::Partition(Whom::Node(2))), (7800, Fault::Heal)];
+            script(&mut plan, [&down[..], &clone, &apart, &late, &gone].concat());
         }
         Bug::PagesNotVerified | Bug::DamageIgnored => {
             // After a clean stop, the node reads its rows from the disk instead of a cache.

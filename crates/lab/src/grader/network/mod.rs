@@ -45,7 +45,7 @@ impl Network {
     }
 
     /// All times from now on, for a hold.
-    pub fn from_now(&self) -> Range<Duration> {
+    pub fn future(&self) -> Range<Duration> {
         self.timeline.now()..Duration::MAX
     }
 

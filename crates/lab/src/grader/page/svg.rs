@@ -148,7 +148,7 @@ fn draw_arrow(content: &Content, arrow: &Arrow, y: i32, joined: Option<i32>) -> 
         _ => "",
     };
     let mark = if arrow.class == "contradiction" && arrow.is_reply { "  ◀ contradiction" } else { "" };
-    let chars = LABEL_CHARS + (receiver - sender).abs() as usize / LANE as usize * 40 - 40;
+    let chars = LABEL_CHARS + receiver.abs_diff(sender) as usize / LANE as usize * 40 - 40;
     let label = escape(&excerpt(&arrow.label, chars));
     format!(
         r#"<g class="{}"><title>{}</title><path class="way" d="{line}"/><path d="{tip}"/><text x="{}" y="{}">{prefix}{label}{mark}</text></g>"#,

@@ -164,10 +164,10 @@ async fn depose(trial: &Trial<'_>, persuasion: Persuasion, reply_delay: Duration
     sleep(trial.longest_timeout()).await;
 
     let link = trial.network.link(old, voter);
-    link.hold(Direction::Reply, trial.network.from_now());
+    link.hold(Direction::Reply, trial.network.future());
     trial.next_message(voter, old).await;
     let heard_at = Instant::now();
-    link.hold(Direction::Call, trial.network.from_now());
+    link.hold(Direction::Call, trial.network.future());
     trial.network.link(voter, old).change(|rule| rule.is_cut = true);
     trial.timeline().note_fault(format!("{} is cut off, but one last reply is on its way to it", name(old)));
 
@@ -244,7 +244,7 @@ async fn strike(trial: &Trial<'_>, kind: usize, node: usize, time: Duration) -> 
         0 => trial.network.isolate(leader),
         1 => trial.network.isolate(node),
         2 => {
-            let held = trial.network.from_now();
+            let held = trial.network.future();
             trial.network.set(|from, _| {
                 if from == leader { Rule::holding(Direction::Call, held.clone()) } else { Rule::default() }
             });

@@ -129,7 +129,7 @@ impl Trial<'_> {
     }
 
     fn open_for_votes(&self, candidate: usize, voter: usize, may_voter_call: bool) {
-        let held = self.network.from_now();
+        let held = self.network.future();
         self.network.set(|from, to| match (from, to) == (candidate, voter) {
             true => Rule::holding(Direction::Call, held.clone()),
             false => Rule::cut_if(!may_voter_call || (from, to) != (voter, candidate)),

@@ -13,7 +13,7 @@ use super::steering::HANDLING;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
 
-const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term.";
+const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, itself included, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term.";
 const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote.";
 const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
 
@@ -47,9 +47,11 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     let pair @ [one, other] = trial.shuffled_others(agreement.leader);
     freeze_until_timeout(trial, pair, None).await;
 
-    let held = trial.network.from_now();
+    // With a delay, both pre-votes are granted before either term rises.
+    let held = trial.network.future();
+    let delay = (trial.timeout() / 10).min(HANDLING);
     trial.network.set(|from, to| match pair.contains(&from) && pair.contains(&to) {
-        true => Rule::holding(Direction::Call, held.clone()),
+        true => Rule { delay, ..Rule::holding(Direction::Call, held.clone()) },
         false => Rule::cut_if(true),
     });
     trial
@@ -112,7 +114,7 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
 
     let link = trial.network.link(second, voter);
     let released_at = trial.timeline().now();
-    link.hold(Direction::Call, trial.network.from_now());
+    link.hold(Direction::Call, trial.network.future());
     if order == Order::Together {
         let _ = timeout(HANDLING * 5, link.until_sent(Direction::Reply, released_at)).await;
         sleep(HANDLING / 4).await;
@@ -155,7 +157,7 @@ async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Gra
     trial.start(voter).await?;
     trial.ask(voter, Request::Status).await;
 
-    let held = trial.network.from_now();
+    let held = trial.network.future();
     trial.network.set(|from, to| match to == voter {
         true => Rule::holding(Direction::Call, held.clone()),
         false => Rule::cut_if(from != voter),

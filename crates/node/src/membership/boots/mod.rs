@@ -121,7 +121,8 @@ impl BootRecord {
 
     /// Whether this boot began without entries that an earlier boot had applied.
     pub fn has_lost_entries_of(&self, old: &Self) -> bool {
-        self.run != old.run && self.log_end.is_some_and(|end| end < old.applied)
+        let is_shorter = self.log_end.is_some_and(|end| end < old.applied);
+        self.run != old.run && is_shorter && !is_planted(Bug::HigherCountPasses)
     }
 
     /// Whether this says more than `old`. An older version writes a run down without its details.
