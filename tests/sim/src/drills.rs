@@ -170,8 +170,8 @@ pub fn plan(seed: u64, bug: Bug, sound: bool) -> Plan {
             let clone = [(3000, Fault::Copy(1)), (5000, Fault::Clone(1, When::Always))];
             let apart = [(FOUNDED, Fault::Partition(Whom::Node(2))), (4600, Fault::Heal)];
             let late = [(5000, Fault::Pause(Whom::Node(0), Sleep { ms: 2000, clock_goes_on: true }))];
-            // The refused clone cannot take its registration back, because the third node is cut off by then.
-            let gone = [(6900, Fault::Partition(Whom::Node(2))), (7800, Fault::Heal)];
+            // The refused clone cannot take its registration back, because the third node is down by then.
+            let gone = [(6900, Fault::Crash(Whom::Node(2)))];
             script(&mut plan, [&down[..], &clone, &apart, &late, &gone].concat());
         }
         Bug::PagesNotVerified | Bug::DamageIgnored => {
