@@ -44,6 +44,10 @@ advice! {
     /// For a node that refuses clients because the nodes have different histories.
     CHOOSE_A_HISTORY = "`bellwether doctor` shows the command for each choice, none of which loses any files";
 
+    /// For a node of the history that is given up, if the operator cannot log in to it.
+    WITHOUT_ITS_PASSWORD = "If you lack that password, stop the node, move its DATA_DIR aside, and start it again. \
+        Keep what you move: no other node may have its writes";
+
     /// For a restored node that none of its peers has joined.
     AWAIT_PEERS = "it serves alone since its restore: start the nodes in its PEERS";
 

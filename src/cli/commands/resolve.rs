@@ -5,6 +5,7 @@
 
 use std::io::{self, IsTerminal};
 
+use bellwether_base::advice;
 use bellwether_client::{Client, encode_key};
 use bellwether_doctor::{Conflict, Facts, Side, SideNode};
 use futures::future::join_all;
@@ -168,8 +169,9 @@ fn plan<'a>(
     let urls: Vec<&str> = missing.iter().map(|node| node.url.as_str()).collect();
     let problem = format!("no endpoint has answered for {}, so nothing was changed", names.join(", "));
     Err(Failure::error(cell(&problem)).hint(cell(&format!(
-        "--endpoint must have {}, and the login must be root's there. If you lack that password, stop the node, move its DATA_DIR aside, and start it again",
-        urls.join(",")
+        "--endpoint must have {}, and the login must be root's there. {}",
+        urls.join(","),
+        advice::WITHOUT_ITS_PASSWORD
     ))))
 }
 

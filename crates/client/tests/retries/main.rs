@@ -207,7 +207,7 @@ async fn a_read_goes_on_to_the_next_node_whatever_happened_to_the_first() {
         assert_eq!((entry.value, entry.revision), (Value::Json("1.00".to_owned()), Some(7)));
         assert_eq!(entry.mod_revision, Some(7));
         client.get("k", &options).await.expect("read");
-        assert_eq!((bad.count("GET"), good.count("GET")), (1, 2), "the node that answered is kept");
+        assert_eq!((bad.count("GET /key"), good.count("GET /key")), (1, 2), "the node that answered is kept");
     }
 }
 
@@ -293,5 +293,5 @@ async fn a_download_tries_the_next_node_unless_the_request_itself_is_refused() {
         Client::new([&first.url, &sound.url]).expect("valid").download("/v1/snapshot").await.is_ok()
     };
     assert!(download(&damaged).await && !download(&strict).await);
-    assert_eq!(sound.count("GET"), 1);
+    assert_eq!(sound.count("GET /v1/snapshot"), 1);
 }

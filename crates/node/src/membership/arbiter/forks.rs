@@ -169,7 +169,9 @@ fn blocks_election(member: &Report, me: &Report, members: &[&Report]) -> Option<
     let is_ahead = (member.contents.applied, member.member) > (me.contents.applied, me.member);
     let is_sound = |it: &&&Report| it.is_voter() && !it.is_fenced() && objection(me, it).is_none();
     let allies = members.iter().filter(is_sound).filter(|it| it.overlap != Overlap::Contradicts).count();
-    let is_blocked = member.overlap == Overlap::Contradicts && member.is_voter() && is_ahead;
+    // A member that this node knows to be a copy is fenced by that objection, however much it has applied.
+    let is_rival = member.is_voter() && objection(me, member).is_none();
+    let is_blocked = member.overlap == Overlap::Contradicts && is_rival && is_ahead;
     (is_blocked && me.leader.is_none() && allies + 1 < me.majority() && !is_made(Mistake::LogsIgnored)).then(
         || {
             format!(
