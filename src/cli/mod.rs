@@ -29,8 +29,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 pub use self::commands::docs;
 use self::commands::{
     alarm, bench, certs, del, doctor, du, elect, etcd, export, get, healthcheck, history, import, incr, lab,
-    leader, lease, lock, login, ls, man, member, node, put, recover, resolve, revert, serve, snapshot,
-    status, template, top, txn, up, upgrade, users, watch,
+    leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve, revert, serve,
+    snapshot, status, template, top, txn, up, upgrade, users, watch,
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
@@ -92,9 +92,9 @@ enum Command {
     Revert(revert::Revert),
     /// Print changes as they happen, or run a command for each
     Watch(watch::Watch),
-    /// Export keys to a JSON, JSON Lines, YAML or .env file
+    /// Export keys to a JSON, JSON Lines, YAML, .env or .properties file
     Export(export::Export),
-    /// Import keys from a JSON, YAML or .env file, a dump, or a running etcd
+    /// Import keys from a JSON, YAML, .env or .properties file, a dump, or a running etcd
     Import(import::Import),
     /// Render a file from a template and keys, optionally after each change
     Template(template::Template),
@@ -102,6 +102,8 @@ enum Command {
     Lock(lock::Lock),
     /// Run a command only while this machine is the leader, or show the leader
     Elect(elect::Elect),
+    /// Keep a key while a command runs, to register a service
+    Register(register::Register),
     /// Grant, renew, revoke or show leases, or keep one alive while a command runs
     Lease(lease::Lease),
     /// Find out why the cluster is slow or at risk, and what to do next
@@ -188,6 +190,7 @@ impl Cli {
             Command::Template(template) => template.run(),
             Command::Lock(lock) => lock.run(),
             Command::Elect(elect) => elect.run(),
+            Command::Register(register) => register.run(),
             Command::Lease(lease) => lease.run(),
             Command::Doctor(doctor) => doctor.run(),
             Command::Status(status) => status.run(),

@@ -79,6 +79,16 @@ def test_the_charts_show_load_from_before_the_page_was_opened(page, plain):
     expect(chart.locator(".time-axis span")).to_have_text([re.compile(r"^\d\d:(00|15|30|45)$")] * 4)
 
 
+def test_a_lock_shows_the_process_that_holds_it_and_its_age(page, plain):
+    status, held = plain.ask("POST", "/v1/locks/report?ttl=60s", {"host": "web-1", "pid": 4711, "label": "<i>weekly"})
+    assert status == 200
+    page.goto(plain.url)
+    cells = page.get_by_role("region", name="Locks").get_by_role("row", name="report").get_by_role("cell")
+    expect(cells.first).to_contain_text("web-1 pid 4711 “<i>weekly”")
+    expect(cells.nth(1)).to_have_text(re.compile(r"^\d+ s$"))
+    plain.ask("DELETE", f"/v1/leases/{held['lease']}")
+
+
 def test_locks_show_their_holders_and_waiters_as_text(page, plain):
     holder, waiter = "<img src=x onerror=alert(1)>", "<b>second</b>"
     with plain.queue_for_lock("nightly", holder, waiter):

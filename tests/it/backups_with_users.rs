@@ -60,7 +60,13 @@ async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     assert_eq!(mode(&home.join("backups")), 0o700);
 
     done(&cluster, home, "login --user root --password-file -", "root\n").await;
-    let ended = run(&cluster, home, schedule, "").await;
+    let mut saving = command(&cluster, home, schedule).spawn().expect("it runs");
+    let mut lines = child::lines(&mut saving);
+    for _ in 0..2 {
+        assert!(child::next(&mut lines).await.contains("revision"));
+    }
+    done(&cluster, home, "user passwd root", "another\n").await;
+    let ended = child::finish(saving).await;
     assert_eq!(ended.status.code(), Some(7), "{}", told(&ended));
     assert!(told(&ended).contains("no more backups are saved"), "{}", told(&ended));
 }

@@ -1,6 +1,7 @@
 //! The commands that last: `watch`, `lock`, `elect` and `lease`, while leaders die.
 
 mod children;
+mod services;
 
 use std::path::Path;
 use std::process::Stdio;

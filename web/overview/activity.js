@@ -36,6 +36,7 @@ export function makeActivity() {
   const locks = makePanel("Locks", "No locks are held.", {
     Lock: "long",
     Holder: "long",
+    Age: "figure",
     "Fencing token": "figure",
     Waiting: "figure",
     "Waiters, next first": "long",
@@ -144,7 +145,13 @@ function slowRows(tops) {
 }
 
 function lockRow({ name, holder, waiters, waiting }) {
-  const who = ({ value, lease }) => (value ? `${value} (lease ${lease})` : `lease ${lease}`);
-  const queue = [...waiters.map(who), ...(waiting > waiters.length ? ["…"] : [])];
-  return [name, who(holder), String(holder.fencingToken), number(waiting), queue.join(", ") || "–"];
+  const queue = [...waiters.map(contender), ...(waiting > waiters.length ? ["…"] : [])];
+  const token = String(holder.fencingToken);
+  return [name, contender(holder), duration(holder.age), token, number(waiting), queue.join(", ") || "–"];
+}
+
+/** Our clients describe themselves. Those of etcd may have put anything into the value of their key. */
+function contender({ host, pid, label, value, lease }) {
+  const name = [host, pid && `pid ${pid}`, label && `“${label}”`].filter(Boolean).join(" ") || value;
+  return name ? `${name} (lease ${lease})` : `lease ${lease}`;
 }

@@ -1,9 +1,13 @@
 """One holder at a time, whatever happens to the cluster or the holder, and whichever client it uses."""
 
+import asyncio
+import json
 import os
 import select
 import signal
+import socket
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -141,3 +145,24 @@ def test_a_lost_response_does_not_fail_a_waiter_in_a_long_queue(cluster, client)
     with bellwether.Client(proxy.endpoint) as far, pytest.raises(bellwether.LockTimeoutError), far.lock("a", wait=2):
         pytest.fail("it has jumped the queue")
     assert proxy.losses == 0
+
+
+@pytest.mark.parametrize("waits", [True, False])
+def test_a_holder_that_writes_nothing_is_told_of_a_deleted_key(client, waits):
+    told = threading.Event()
+    with pytest.raises(bellwether.LockLostError), client.lock("a", ttl=600, on_lost=told.set) as lock:
+        client.delete_prefix("locks/a/")
+        assert not waits or (told.wait(DEADLINE_SECONDS) and lock.is_lost)
+
+
+def test_an_operator_sees_the_holder_and_releases_its_lock(cluster):
+    async def main():
+        async with bellwether.AsyncClient() as client, client.lock("a", label="nightly", cancel_on_loss=True) as lock:
+            holder = json.loads(cluster.cli("lock", "a", "--json"))["holder"]
+            assert (holder["host"], holder["pid"], holder["label"]) == (socket.gethostname(), os.getpid(), "nightly")
+            cluster.cli("lock", "a", "--release", "--token", str(lock.token))
+            await asyncio.sleep(DEADLINE_SECONDS)
+            pytest.fail("the block was not cancelled")
+
+    with pytest.raises(bellwether.LockLostError):
+        asyncio.run(main())

@@ -71,3 +71,29 @@ def test_a_watch_goes_on_after_a_timeout(cluster):
             assert (await anext(changes)).value == 1
 
     asyncio.run(main())
+
+
+def test_a_view_reports_an_exception_that_is_not_of_httpx_and_recovers(client, monkeypatch):
+    view = client.view("c/")
+    with monkeypatch.context() as patch:
+        patch.setattr(httpx.Client, "send", lambda *_: 1 / 0)
+        assert "ZeroDivisionError" in str(eventually(lambda: view.error))
+    client.put("c/a", 1)
+    eventually(lambda: view == {"a": 1} and view.error is None)
+
+
+def test_the_revision_of_a_watch_skips_no_part_of_a_transaction(client):
+    with client.watch() as watch:
+        revision = client.txn(then=[Op.put("a", 1), Op.put("b", 2)]).revision
+        assert next(watch).key == "a"
+        assert [change.key for change in islice(client.watch(after=watch.revision), 2)] == ["a", "b"]
+        assert next(watch).key == "b" and watch.revision == revision
+    assert list(watch) == []
+
+
+def test_an_observer_sees_each_leader(client):
+    leaders = client.observe("boss")
+    assert next(leaders) is None
+    with client.elect("boss", "a") as leadership:
+        assert next(leaders) == bellwether.Leader("a", leadership.token)
+    assert next(leaders) is None

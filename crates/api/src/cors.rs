@@ -8,7 +8,7 @@ const REQUEST_HEADERS: HeaderValue = HeaderValue::from_static(
     "Content-Type, Accept, Authorization, If-Match, If-None-Match, Last-Event-ID, Idempotency-Key, X-Bellwether-Cluster, X-Bellwether-Member",
 );
 const EXPOSED: HeaderValue = HeaderValue::from_static(
-    "ETag, Location, Retry-After, X-Bellwether-Revision, X-Bellwether-Term, X-Bellwether-Leader, X-Bellwether-May-Be-Older, Idempotent-Replay, X-Bellwether-Cluster",
+    "ETag, Location, Retry-After, X-Bellwether-Revision, X-Bellwether-Term, X-Bellwether-Leader, X-Bellwether-May-Be-Older, Idempotent-Replay, X-Bellwether-Cluster, X-Bellwether-Warning",
 );
 /// Seconds for which a browser may cache a preflight: a day, because the reply is the same for every client.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("86400");

@@ -41,6 +41,12 @@ impl<'a> Head<'a> {
         Self { headers: request.metadata().as_ref(), remote: request.extensions().get() }
     }
 
+    /// The token of the request, if it has one.
+    pub fn token(self) -> Option<&'a str> {
+        let sent = self.credentials().filter(|sent| after(BASIC, sent).is_none())?;
+        str::from_utf8(sent).ok()
+    }
+
     /// A token, or [`BASIC`] followed by an encoded name and password.
     fn credentials(self) -> Option<&'a [u8]> {
         let sent = self.headers.get(TOKEN).or_else(|| self.headers.get(header::AUTHORIZATION))?.as_bytes();

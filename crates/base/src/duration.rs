@@ -1,14 +1,38 @@
-//! Spans of time as people type them, such as `90s` or `1h 30m`.
+//! Spans of time as people type them, such as `90s` or `1h 30m`. Settings, commands, HTTP and etcd's flags all use
+//! this parser.
 
 use std::time::Duration;
 
 /// Returns `None` for any other text, and for a span that is too long for a [`Duration`].
 #[expect(clippy::disallowed_methods, reason = "this is the guard around it")]
 pub fn parse(text: &str) -> Option<Duration> {
+    let text = from_go(text);
     // humantime panics if its terms add up to just beyond the longest duration. A single term cannot do that.
     let add = |sum: Duration, term| sum.checked_add(humantime::parse_duration(term).ok()?);
-    terms(text).try_fold(Duration::ZERO, add)?;
-    humantime::parse_duration(text).ok()
+    terms(&text).try_fold(Duration::ZERO, add)?;
+    humantime::parse_duration(&text).ok()
+}
+
+/// Like [`parse`], but refuses `5M`. That would be five months, and is more often a mistake for five minutes.
+pub fn parse_unambiguous(text: &str) -> Option<Duration> {
+    parse(text).filter(|_| !text.contains('M'))
+}
+
+/// Rewrites the spellings that only Go has: `.5s`, `5.s`, and a Greek mu instead of the micro sign.
+fn from_go(text: &str) -> String {
+    let mut usual = String::with_capacity(text.len());
+    let mut chars = text.chars().peekable();
+    while let Some(char) = chars.next() {
+        let follows_digit = usual.ends_with(|it: char| it.is_ascii_digit());
+        let next = chars.peek();
+        match char {
+            '.' if follows_digit && next.is_some_and(|it| it.is_alphabetic()) => {}
+            '.' if !follows_digit && next.is_some_and(char::is_ascii_digit) => usual.push_str("0."),
+            '\u{3bc}' => usual.push('\u{b5}'),
+            _ => usual.push(char),
+        }
+    }
+    usual
 }
 
 /// Splits the text before each number that follows a unit.
@@ -32,7 +56,10 @@ mod tests {
         {
             assert_eq!(parse(text), Some(Duration::from_millis(millis)), "{text}");
         }
-        for text in ["", "5", "1h30", "s", "-1s", "1s,2s", "1é2s"] {
+        assert_eq!(parse("1m.5s"), parse("60.s 500000\u{3bc}s"));
+        assert_eq!(parse(".5s"), Some(Duration::from_millis(500)));
+        assert!(parse("5M").is_some() && parse_unambiguous("5M").is_none());
+        for text in ["", "5", ".s", "1..5s", "1h30", "s", "-1s", "1s,2s", "1é2s"] {
             assert_eq!(parse(text), None, "{text}");
         }
     }

@@ -17,7 +17,8 @@ use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
 use crate::one_cluster::Home;
 use crate::reply::{self, Cluster, NodeStatus};
-use crate::transport::{Ask, SendError, Transport};
+use crate::token::Token;
+use crate::transport::{Ask, Authorization, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
 
 /// The time for a call of etcd's: a node waits for a leader, and then for a majority.
@@ -63,22 +64,21 @@ pub enum Login {
         name: String,
         password: String,
     },
-    /// The token of an earlier login.
+    /// The token of an earlier login. It stays valid as long as the client exists and reaches the cluster.
     Token(String),
 }
 
 impl Login {
-    fn header(&self) -> Result<HeaderValue, Error> {
-        let text = match self {
-            Login::Password { name, password } => {
-                format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}")))
-            }
-            Login::Token(token) => format!("Bearer {token}"),
+    fn authorization(&self) -> Result<Authorization, Error> {
+        let (name, password) = match self {
+            Login::Password { name, password } => (name, password),
+            Login::Token(token) => return Ok(Authorization::Token(Arc::new(Token::new(token)?))),
         };
-        let header = HeaderValue::from_str(&text);
+        let header =
+            HeaderValue::from_str(&format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))));
         let mut header = header.map_err(|error| Error::invalid(error.to_string()))?;
         header.set_sensitive(true);
-        Ok(header)
+        Ok(Authorization::Password(header))
     }
 }
 
@@ -101,12 +101,18 @@ impl Client {
         S: AsRef<str>,
     {
         let endpoints = parse_endpoints(endpoints, tls.is_set())?;
-        let authorization = login.map(Login::header).transpose()?;
+        let authorization = login.map(Login::authorization).transpose()?;
         // Reading the system's CAs takes a while, so this happens only for `https:`.
         let is_secure = endpoints.iter().any(|endpoint| endpoint.starts_with("https:"));
         let unused = Tls { trusts_anybody: true, ..Tls::default() };
-        let tls = if is_secure { tls } else { &unused }.config()?;
-        Self::to(endpoints, Transport::new(authorization, tls))
+        Self::to(endpoints, Transport::new(authorization, if is_secure { tls } else { &unused })?)
+    }
+
+    /// Calls `save` with the old token and the new one whenever this client has exchanged its [`Login::Token`].
+    pub fn on_token_renewal(&self, save: impl Fn(&str, &str) + Send + Sync + 'static) {
+        if let Some(Authorization::Token(token)) = &self.inner.transport.authorization {
+            *lock(&token.on_renewal) = Some(Box::new(save));
+        }
     }
 
     fn to(endpoints: Vec<String>, transport: Transport) -> Result<Self, Error> {
@@ -273,6 +279,7 @@ impl Client {
     }
 
     pub(crate) async fn ask(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
+        self.inner.transport.keep_login(&self.inner.endpoints).await;
         let sent = self.inner.transport.send(endpoint, &Ask::get(target), STATUS_TIMEOUT).await;
         sent.map_err(|error| match error {
             SendError::NotSent(_) => Error::Unreachable { why: error.why(endpoint) },

@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::lock;
+use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::real_time::{RealTime, sleep_until};
 use crate::reply::{found, odd, parse};
@@ -39,6 +40,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_WAIT: Duration = Duration::from_secs(50);
 /// How long a failed attempt to get a lock cleans up behind itself. After that, the lease ends by itself.
 const CLEANUP: Duration = Duration::from_secs(1);
+/// A holder that has waited for longer describes itself again, so that its age does not include the wait.
+const NOTABLE_WAIT: Duration = Duration::from_secs(1);
+/// The pause after a refusal that will probably come again, such as a missing permission.
+const DENIED_PAUSE: Duration = Duration::from_secs(5);
+/// The longest label of a holder.
+const MAX_LABEL_BYTES: usize = 256;
 
 /// How to get a lock or the leadership of an election.
 #[derive(Clone, Debug)]
@@ -177,9 +184,15 @@ impl Held {
 
     /// Releases the lock. The error is [`Error::Lost`] if it was lost before.
     pub async fn release(self) -> Result<(), Error> {
-        let Self { lease, watching, .. } = self;
+        let Self { key, lease, watching, .. } = self;
         // Otherwise the release would look like a loss.
         drop(watching);
+
+        // The watch may not have delivered a deletion yet.
+        let options = ReadOptions { linearizable: true, timeout: CLEANUP, ..ReadOptions::default() };
+        if let Ok(None) = lease.client.get(&key, &options).await {
+            report(&lease.loss, lost_because("somebody has released it"));
+        }
         lease.revoke().await
     }
 }
@@ -193,30 +206,10 @@ pub struct Leader {
     pub revision: u64,
 }
 
-/// The state of a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LockStatus {
-    /// The holder's token, or `None` if the lock is free.
-    pub fencing_token: Option<u64>,
-    pub lease: Option<LeaseId>,
-    /// The number of clients that wait for the lock.
-    pub waiting: u64,
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct HeldBody {
     fencing_token: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct LockBody {
-    held: bool,
-    fencing_token: Option<u64>,
-    lease: Option<LeaseId>,
-    #[serde(default)]
-    waiting: u64,
 }
 
 #[derive(Deserialize)]
@@ -234,7 +227,7 @@ struct LeaderBody<'a> {
 
 /// The two kinds of queues.
 #[derive(Clone, Copy)]
-enum Queue {
+pub(crate) enum Queue {
     Locks,
     Elections,
 }
@@ -247,7 +240,12 @@ impl Queue {
         }
     }
 
-    fn target(self, name: &str) -> Result<Target, Error> {
+    /// The beginning of the keys of all contenders.
+    pub fn prefix(self, name: &str) -> String {
+        format!("{}/{name}/", self.name())
+    }
+
+    pub fn target(self, name: &str) -> Result<Target, Error> {
         Target::of(&format!("/v1/{}", self.name()), name)
     }
 }
@@ -283,13 +281,41 @@ impl Client {
     /// # async fn write_reports(_: u64) {}
     /// ```
     pub async fn lock(&self, name: &str, options: &LockOptions) -> Result<Held, Error> {
-        self.hold(Queue::Locks, name, None, options).await
+        self.lock_as(name, None, options).await
+    }
+
+    /// Like [`Client::lock`]. Operators see the label beside this machine's name and the id of this process.
+    pub async fn lock_with_label(
+        &self,
+        name: &str,
+        label: &str,
+        options: &LockOptions,
+    ) -> Result<Held, Error> {
+        if label.len() > MAX_LABEL_BYTES {
+            return Err(Error::invalid(format!("a label has at most {MAX_LABEL_BYTES} bytes")));
+        }
+        self.lock_as(name, Some(label), options).await
+    }
+
+    async fn lock_as(&self, name: &str, label: Option<&str>, options: &LockOptions) -> Result<Held, Error> {
+        let began = Instant::now();
+        let mut held = self.hold(Queue::Locks, name, description(label), options).await?;
+        if began.elapsed() > NOTABLE_WAIT {
+            let target = Queue::Locks.target(name)?.with("lease", held.lease());
+            let mut write = Write::new(Method::PUT, target, DEFAULT_TIMEOUT);
+            write.repeat = Repeat::Harmless;
+            write.set_value(description(label));
+            let client = self.clone();
+            // If this fails, the holder only looks older than it is.
+            held.watching.spawn(async move { drop(client.write(write).await) });
+        }
+        Ok(held)
     }
 
     /// Takes part in an election. Returns when this client leads, and proclaims `value` to everybody who asks
     /// for the leader.
     pub async fn elect(&self, name: &str, value: Value, options: &LockOptions) -> Result<Held, Error> {
-        self.hold(Queue::Elections, name, Some(value), options).await
+        self.hold(Queue::Elections, name, value, options).await
     }
 
     /// Changes the value that the leader of an election proclaims. The error is [`Error::Conflict`] if `held`
@@ -300,15 +326,6 @@ impl Client {
         write.repeat = Repeat::Harmless;
         write.set_value(value);
         found(self.write(write).await?).map(drop)
-    }
-
-    /// The state of a lock.
-    pub async fn lock_status(&self, name: &str) -> Result<LockStatus, Error> {
-        let target = Queue::Locks.target(name)?;
-        let response = found(self.read(Read::new(target, DEFAULT_TIMEOUT)).await?)?;
-        let body: LockBody = parse(&response)?;
-        let (fencing_token, lease) = (body.fencing_token, body.lease);
-        Ok(LockStatus { fencing_token: fencing_token.filter(|_| body.held), lease, waiting: body.waiting })
     }
 
     /// The leader of an election, if there is one.
@@ -337,7 +354,7 @@ impl Client {
         &self,
         queue: Queue,
         name: &str,
-        value: Option<Value>,
+        value: Value,
         options: &LockOptions,
     ) -> Result<Held, Error> {
         let target = queue.target(name)?;
@@ -355,7 +372,7 @@ impl Client {
                 return Err(error);
             }
         };
-        let key = format!("{}/{name}/{}", queue.name(), lease.id().place());
+        let key = queue.prefix(name) + &lease.id().place();
         let (client, loss, range) = (self.clone(), lease.loss.clone(), KeyRange::key(&key));
         let mut watching = JoinSet::new();
         watching.spawn(async move {
@@ -367,21 +384,14 @@ impl Client {
 
     /// Waits in the queue, and returns the fencing token. A lease has one place in the queue, so the request
     /// can be repeated.
-    async fn line_up(
-        &self,
-        target: &Target,
-        value: Option<Value>,
-        wait: Option<Duration>,
-    ) -> Result<u64, Error> {
+    async fn line_up(&self, target: &Target, value: Value, wait: Option<Duration>) -> Result<u64, Error> {
         let until = wait.map(|wait| Instant::now() + wait);
         loop {
             let longest = Instant::now() + LONGEST_WAIT;
             let mut write = Write::new(Method::POST, target.clone(), DEFAULT_TIMEOUT);
             write.repeat = Repeat::Harmless;
             write.wait_until = Some(until.map_or(longest, |until| until.min(longest)));
-            if let Some(value) = &value {
-                write.set_value(value.clone());
-            }
+            write.set_value(value.clone());
             let error = match self.write(write).await {
                 Ok(response) => {
                     return parse::<HeldBody>(&found(response)?).map(|body| body.fencing_token);
@@ -399,13 +409,10 @@ impl Client {
         }
     }
 
-    /// Waits until a key does not exist. Waits forever if this client may not read the key.
-    async fn until_deleted(&self, key: KeyRange) {
+    /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
+    pub(crate) async fn until_deleted(&self, key: KeyRange) {
         while let Err(error) = self.watch_for_deletion(&key).await {
-            if !error.is_temporary() && !matches!(error, Error::Compacted { .. }) {
-                std::future::pending::<()>().await;
-            }
-            sleep(PAUSE).await;
+            sleep(if matches!(error, Error::Unauthenticated { .. }) { DENIED_PAUSE } else { PAUSE }).await;
         }
     }
 

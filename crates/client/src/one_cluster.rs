@@ -38,6 +38,7 @@ impl Client {
     /// Fails if the endpoints belong to different clusters. All calls for keys, leases and operators do this first.
     /// After one success, it returns at once.
     pub async fn check_endpoints(&self) -> Result<(), Error> {
+        self.inner.transport.keep_login(&self.inner.endpoints).await;
         if self.inner.endpoints.len() == 1 || lock(&self.inner.home).is_some() {
             return Ok(());
         }

@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
+use bellwether_x509::{Verifier, identity, verify_tls12_signature, verify_tls13_signature};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
@@ -13,7 +15,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use crate::Error;
 
 /// The nodes that the client trusts, and the certificate that it shows. By default, the client trusts the
-/// system's CAs and shows no certificate. All files are PEM.
+/// system's CAs and shows no certificate. All files are PEM. A client reads them again when they change.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
     /// The CA of the nodes' certificates.
@@ -36,29 +38,43 @@ impl Tls {
         let config =
             ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
         let config = config.map_err(|error| bad("TLS", &error))?;
-        let config = match self.trusts_anybody {
-            true => config.dangerous().with_custom_certificate_verifier(AnyCertificate::of(&provider)),
-            false => config.with_root_certificates(self.roots()?),
+        let config = match (&self.ca, self.trusts_anybody) {
+            (_, true) => config.dangerous().with_custom_certificate_verifier(AnyCertificate::of(&provider)),
+            (Some(file), false) => {
+                let verifier = Verifier::new(all_in(file)?, Vec::new(), &provider);
+                let verifier = verifier.map_err(|why| bad(file.display(), &why))?;
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
+            (None, false) => config.with_root_certificates(roots_of_system()),
         };
         let Some((certificate, key)) = &self.certificate else { return Ok(config.with_no_client_auth()) };
         let chain = all_in(certificate)?;
         let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, &error))?;
-        config.with_client_auth_cert(chain, private).map_err(|error| bad(certificate.display(), &error))
+        let identity =
+            identity(chain, private, &provider).map_err(|error| bad(certificate.display(), &error))?;
+        Ok(config.with_client_cert_resolver(identity))
     }
 
-    fn roots(&self) -> Result<RootCertStore, Error> {
-        let mut roots = RootCertStore::empty();
-        match &self.ca {
-            Some(file) => {
-                for root in all_in(file)? {
-                    roots.add(root).map_err(|error| bad(file.display(), &error))?;
-                }
-            }
-            // Some systems have a few broken certificates, which are ignored.
-            None => drop(roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs)),
-        }
-        Ok(roots)
+    /// Changes whenever one of the files does. A pipe can be read only once, so it never does.
+    pub(crate) fn stamp(&self) -> Stamp {
+        let files =
+            self.ca.iter().chain(self.certificate.iter().flat_map(|(certificate, key)| [certificate, key]));
+        let stamp = |file: &PathBuf| {
+            let metadata = file.metadata().ok().filter(|metadata| metadata.is_file())?;
+            Some((metadata.modified().ok()?, metadata.len()))
+        };
+        files.map(stamp).collect()
     }
+}
+
+/// The time and the length of each file.
+pub(crate) type Stamp = Vec<Option<(SystemTime, u64)>>;
+
+fn roots_of_system() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    // Some systems have a few broken certificates, which are ignored.
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
 }
 
 fn all_in(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
@@ -107,7 +123,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+        verify_tls12_signature(message, certificate, signature, &self.0)
     }
 
     fn verify_tls13_signature(
@@ -116,7 +132,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.0)
+        verify_tls13_signature(message, certificate, signature, &self.0)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

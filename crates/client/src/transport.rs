@@ -1,6 +1,7 @@
 //! Sends one request over a pooled HTTP/1.1 connection. A failure says whether the node may have seen the
 //! request.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,11 @@ use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
+
+use crate::client::lock;
+use crate::tls::Stamp;
+use crate::token::Token;
+use crate::{Error, Tls};
 
 /// The time in which a node must accept a connection. A running node does so at once. Without this limit, a
 /// host that is gone would cost the whole deadline.
@@ -68,17 +74,44 @@ impl Ask {
     }
 }
 
+/// The credentials that are sent with each request.
+#[derive(Clone)]
+pub(crate) enum Authorization {
+    Password(HeaderValue),
+    Token(Arc<Token>),
+}
+
 #[derive(Clone)]
 pub(crate) struct Transport {
-    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// Sent with each request if the client has credentials.
-    authorization: Option<HeaderValue>,
+    pool: Arc<Pool>,
+    pub authorization: Option<Authorization>,
     /// The member to which the nodes pass on each request.
     pub member: Option<HeaderValue>,
 }
 
-impl Transport {
-    pub(crate) fn new(authorization: Option<HeaderValue>, tls: ClientConfig) -> Self {
+type Connections = HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>;
+
+/// The connections that were made with the present certificates.
+struct Pool {
+    tls: Tls,
+    current: Mutex<(Stamp, Connections)>,
+}
+
+impl Pool {
+    fn connections(&self) -> Connections {
+        // The stamp is taken before the files are read, so that a change in between is noticed next time.
+        let stamp = self.tls.stamp();
+        let mut current = lock(&self.current);
+        // In the middle of a renewal, the files may be missing or may not fit together. The old ones then go on.
+        if current.0 != stamp
+            && let Ok(config) = self.tls.config()
+        {
+            *current = (stamp, Self::connect_with(config));
+        }
+        current.1.clone()
+    }
+
+    fn connect_with(tls: ClientConfig) -> Connections {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
@@ -94,11 +127,25 @@ impl Transport {
             .wrap_connector(connector);
         // hyper itself repeats a request only if a pooled connection closed before any byte was written. That
         // is as safe as after a refused connection.
-        let http = HttpClient::builder(TokioExecutor::new())
+        HttpClient::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE)
-            .build(connector);
-        Self { http, authorization, member: None }
+            .build(connector)
+    }
+}
+
+impl Transport {
+    pub(crate) fn new(authorization: Option<Authorization>, tls: &Tls) -> Result<Self, Error> {
+        let current = Mutex::new((tls.stamp(), Pool::connect_with(tls.config()?)));
+        Ok(Self { pool: Arc::new(Pool { tls: tls.clone(), current }), authorization, member: None })
+    }
+
+    /// Makes sure that the token, if there is one, is exchanged for a newer one in time.
+    pub(crate) async fn keep_login(&self, endpoints: &[String]) {
+        if let Some(Authorization::Token(token)) = &self.authorization {
+            let anonymous = Self { pool: self.pool.clone(), authorization: None, member: None };
+            token.keep_young(anonymous, endpoints).await;
+        }
     }
 
     /// Sends `ask` to `node` (`http://host:port`) and reads the whole reply within `limit`.
@@ -118,9 +165,11 @@ impl Transport {
     }
 
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {
-        if let Some(authorization) = &self.authorization {
-            request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
-        }
+        let credentials = self.authorization.as_ref().and_then(|authorization| match authorization {
+            Authorization::Password(header) => Some(header.clone()),
+            Authorization::Token(token) => token.header(),
+        });
+        request.headers_mut().extend(credentials.map(|credentials| (header::AUTHORIZATION, credentials)));
         if let Some(member) = &self.member {
             request.headers_mut().insert("x-bellwether-member", member.clone());
         }
@@ -128,7 +177,7 @@ impl Transport {
     }
 
     async fn request(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, SendError> {
-        self.http.request(request).await.map_err(|error| match error.is_connect() {
+        self.pool.connections().request(request).await.map_err(|error| match error.is_connect() {
             true => SendError::NotSent(root_cause(&error)),
             false => SendError::Broken(root_cause(&error)),
         })

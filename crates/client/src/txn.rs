@@ -3,6 +3,8 @@
 //! A [`Txn`] holds its parts as JSON text, exactly as they are sent. So values keep all their digits, and a
 //! transaction from a file goes to the server as it was written, which checks it.
 
+use std::time::Duration;
+
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -168,6 +170,12 @@ impl Op {
     pub fn put_with_lease(key: &str, value: Value, lease: LeaseId) -> Self {
         let key = serde_json::Value::from(key);
         Self(format!("{{\"put\":{key},{},\"lease\":\"{lease}\"}}", value.to_fields()))
+    }
+
+    /// A put whose key is deleted after this time. The keys of a branch that have the same time go together.
+    pub fn put_with_ttl(key: &str, value: Value, ttl: Duration) -> Self {
+        let key = serde_json::Value::from(key);
+        Self(format!("{{\"put\":{key},{},\"ttl\":\"{}ms\"}}", value.to_fields(), ttl.as_millis()))
     }
 
     pub fn delete(key: &str) -> Self {

@@ -31,6 +31,8 @@ const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the watch looks for a node that answers, if nothing else is said.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A stream that lasts this long has worked, even if it had no event.
+const WORKED_AFTER: Duration = Duration::from_secs(1);
 /// The longest text of a refusal that the client reads.
 const MAX_REFUSAL_BYTES: usize = 64 * 1024;
 
@@ -62,6 +64,7 @@ pub struct Watch {
 struct Stream {
     body: Incoming,
     parser: Parser,
+    opened_at: Instant,
     heard_at: Instant,
 }
 
@@ -158,11 +161,17 @@ impl Watch {
             let event = match stream.next().await {
                 Ok(event) => event,
                 Err(why) => {
+                    if stream.opened_at.elapsed() > WORKED_AFTER {
+                        self.silence = None;
+                    }
                     self.leave(Error::Timeout { why }).await?;
                     continue;
                 }
             };
-            self.silence = None;
+            // A node without a leader accepts a watch, and then ends it with an error.
+            if event.name != "error" || stream.opened_at.elapsed() > WORKED_AFTER {
+                self.silence = None;
+            }
             match event.name.as_str() {
                 "change" => {
                     let changes = read_changes(&event.data).inspect_err(|_| self.stream = None)?;
@@ -219,7 +228,8 @@ impl Watch {
         let (head, body) = response.into_parts();
         if head.status.is_success() {
             self.cluster.learn(&head.headers);
-            return Ok(Ok(Stream { body, parser: Parser::default(), heard_at: Instant::now() }));
+            let now = Instant::now();
+            return Ok(Ok(Stream { body, parser: Parser::default(), opened_at: now, heard_at: now }));
         }
         let body = timeout(BEGIN_TIMEOUT, Limited::new(body, MAX_REFUSAL_BYTES).collect()).await;
         let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();

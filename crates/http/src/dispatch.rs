@@ -127,6 +127,9 @@ impl Dispatcher {
         let mut request = Request::new(&session, &self.shared, contract, &parts.uri, &mut parts.headers)?;
         let answer = routes::handle(surface.route, &mut request, body, &self.scrape).await;
         let mut response = answer.map_err(|error| request.refusal(error))?;
+        if let Some(warning) = request.query.warning().and_then(|text| HeaderValue::from_str(text).ok()) {
+            response.headers_mut().insert("x-bellwether-warning", warning);
+        }
         if let Some(cluster) = self.cluster().filter(|_| names_cluster) {
             response.headers_mut().insert(conditions::CLUSTER, cluster.clone());
         }

@@ -170,9 +170,12 @@ pub fn txn_body() -> Value {
         conditions.push(form(&with_key(vec![(name, schema.clone())], "key"), std::slice::from_ref(&is)));
     }
     let mut operations = Vec::new();
+    let ttl = json!({"type": "string", "description": "A duration such as `30s` or `1h`"});
     for value in values_in_body() {
         conditions.push(form(&with_key(value.clone(), "key"), std::slice::from_ref(&is)));
-        operations.push(form(&with_key(value, "put"), &[("lease", lease())]));
+        let put = with_key(value, "put");
+        operations.push(form(&put, &[("lease", lease())]));
+        operations.push(form(&put, &[("ttl", ttl.clone())]));
     }
     for name in ["delete", "deletePrefix", "get"] {
         operations.push(form(&with_key(Vec::new(), name), &[]));

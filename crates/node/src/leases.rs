@@ -16,6 +16,7 @@
 //!    The next leader continues from that time.
 //! 5. Any node can tell how much time is left: it takes the deadline from its store, and the time from
 //!    the leader together with the read index (`lease_clock_ms` in `reads.rs`).
+//! 6. The lease of a write with a time to live ends as soon as it has no keys, so heartbeats leave none behind.
 //!
 //! Example: a lease of 10 s is granted when the clock shows 50 s, so its deadline is 60 s. With a
 //! grace period of 1 s, the leader ends the lease at 61 s.
@@ -72,6 +73,14 @@ impl Duty {
         }
     }
 
+    /// Leases that are over come first, because somebody may wait for their keys to go.
+    fn or_end_unused(self, ids: Vec<i64>) -> Self {
+        if matches!(self, Duty::Expire(_)) || ids.is_empty() {
+            return self;
+        }
+        Duty::Expire(LeaseExpire { ids, until_ms: u64::MAX })
+    }
+
     fn command(self) -> Option<Op> {
         match self {
             Duty::None => None,
@@ -111,12 +120,16 @@ impl Leases {
         // The answer to a keep-alive can be on its way for that long without the election of another leader.
         let grace = self.consensus.timing().lease();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
+        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms)
+            .or_end_unused(self.store.unused_leases(MAX_EXPIRED_AT_ONCE));
         let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = duty.command() else { return false };
         let (began, timeout) = (Instant::now(), self.consensus.timing().allow(WRITE_TIMEOUT, 2));
         let written = self.writes.submit_as_leader(op.clone(), timeout).await;
-        if let Op::LeaseExpire(expire) = op {
+        // The end of unused leases deletes nothing, and would add a line to the audit log for each heartbeat.
+        if let Op::LeaseExpire(expire) = op
+            && expire.until_ms != u64::MAX
+        {
             self.note_expiry(expire, began, &written);
         }
         // If the write fails, the next look finds the same work.

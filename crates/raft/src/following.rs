@@ -42,6 +42,11 @@ impl Consensus {
         since.is_some_and(|since| since < self.timing().allow(HANDOVER, 4))
     }
 
+    /// Notes that the leader is stopping. It chooses its successor before it exits.
+    pub fn expect_handover(&self) {
+        self.note_handover(self.term());
+    }
+
     pub(crate) fn note_handover(&self, term: Term) {
         *self.inner.handed_over.lock() = Some((term, tokio::time::Instant::now()));
     }

@@ -39,7 +39,7 @@ use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memor
 use bellwether_node::{Exit, Node};
 
 pub use self::check::check_host;
-pub use self::credentials::check_files;
+pub use self::credentials::{certificate_warnings, check_files};
 use self::systemd::Notifier;
 
 /// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,

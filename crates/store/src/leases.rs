@@ -8,6 +8,9 @@
 //! For example, a lease of 5 seconds is granted when the clock shows 1,000 ms, so its deadline is
 //! 6,000 ms. A renewal at 4,000 ms moves the deadline to 9,000 ms.
 //!
+//! A write with a time to live gets an *implicit* lease, which nobody needs once its keys are rewritten or deleted. Its
+//! id is derived from its key ([`implicit_lease_id`]), so every replica recognizes it without a field in the log.
+//!
 //! Each row says which lease its key has. On open, the keys of a lease are found from the rows.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +30,14 @@ const MS_PER_SECOND: u64 = 1000;
 /// A lease that was added or changed, or that ended (`None`).
 pub(super) type LeaseChange = (i64, Option<Lease>);
 
+/// The id of a new implicit lease for this key. It has 31 bits of `random`, and 32 of a hash of those and the key.
+pub fn implicit_lease_id(key: &[u8], random: i64) -> i64 {
+    let high = (random >> 32).max(1);
+    let hash = blake3::Hasher::new().update(&high.to_le_bytes()).update(key).finalize();
+    let low = hash.as_bytes().first_chunk().expect("a hash has 32 bytes");
+    high << 32 | i64::from(u32::from_le_bytes(*low))
+}
+
 #[derive(Default)]
 pub(super) struct Leases {
     /// The lease clock, in milliseconds.
@@ -35,6 +46,10 @@ pub(super) struct Leases {
     /// The deadline and the id of each lease, ordered by deadline.
     by_deadline: BTreeSet<(u64, i64)>,
     of_key: BTreeMap<Bytes, i64>,
+    /// The leases that were recognized as implicit, and those of them that have lost their keys. Only the leader's
+    /// proposals depend on these, so replicas may differ: after a restart, an unused lease waits for its deadline.
+    implicit: BTreeSet<i64>,
+    unused: BTreeSet<i64>,
     pub queues: Queues,
     /// The changes since the last log entry ended.
     changes: Vec<LeaseChange>,
@@ -93,6 +108,11 @@ impl Leases {
         self.by_deadline.range((start, Bound::Unbounded)).copied()
     }
 
+    /// The implicit leases that have lost their keys.
+    pub fn unused(&self) -> impl Iterator<Item = i64> {
+        self.unused.iter().copied()
+    }
+
     #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
         self.by_id.iter().map(|(id, (lease, _))| (*id, *lease))
@@ -118,6 +138,8 @@ impl Leases {
     pub fn remove(&mut self, id: i64) {
         let Some((lease, _)) = self.by_id.remove(&id) else { return };
         self.by_deadline.remove(&(lease.deadline_ms, id));
+        self.implicit.remove(&id);
+        self.unused.remove(&id);
         self.changes.push((id, None));
     }
 
@@ -142,11 +164,20 @@ impl Leases {
         }
         self.queues.remove(key, before.unwrap_or(0));
         self.queues.add(key, lease, created);
-        if let Some((_, keys)) = before.and_then(|before| self.by_id.get_mut(&before)) {
+        if let Some(before) = before
+            && let Some((_, keys)) = self.by_id.get_mut(&before)
+        {
             keys.remove(key);
+            if keys.is_empty() && self.implicit.contains(&before) {
+                self.unused.insert(before);
+            }
         }
         if let Some((_, keys)) = self.by_id.get_mut(&lease) {
             keys.insert(Bytes::copy_from_slice(key));
+            self.unused.remove(&lease);
+            if implicit_lease_id(key, lease) == lease {
+                self.implicit.insert(lease);
+            }
         }
     }
 
@@ -192,6 +223,22 @@ mod tests {
         assert_eq!((leases.keys(7).count(), leases.keys(8).count()), (0, 1));
         leases.detach(&key);
         assert_eq!((leases.of_key(&key), leases.keys(8).count()), (0, 0));
+    }
+
+    #[test]
+    fn only_an_implicit_lease_is_unused_when_its_last_key_goes() {
+        let (mut leases, id) = (leases(), implicit_lease_id(b"a", 0x1234_5678_9abc));
+        leases.put(id, 5);
+        assert_eq!(leases.unused().count(), 0, "its write is still on the way");
+        leases.attach(b"a", id, 2);
+        leases.attach(b"b", id, 2);
+        leases.attach(b"a", 7, 2);
+        leases.detach(b"a");
+        assert_eq!(leases.unused().count(), 0);
+        leases.detach(b"b");
+        assert_eq!(leases.unused().collect::<Vec<_>>(), [id]);
+        leases.remove(id);
+        assert_eq!(leases.unused().count(), 0);
     }
 
     #[test]

@@ -111,6 +111,7 @@ pub use backup::{BACKUP_VERSION, Backup, BackupFile, BackupSource, HashCheck, Re
 pub use follow::HistoryReader;
 pub use found::{DamagedTable, FoundTable};
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
+pub use leases::implicit_lease_id;
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
@@ -437,6 +438,11 @@ impl Store {
         let state = self.inner.shared.state.read();
         let after = after.map(|(id, deadline_ms)| (deadline_ms, id));
         state.leases.by_deadline(after).take(limit).map(|(deadline_ms, id)| (id, deadline_ms)).collect()
+    }
+
+    /// Leases that were granted for the time to live of keys which no longer have them.
+    pub fn unused_leases(&self, limit: usize) -> Vec<i64> {
+        self.inner.shared.state.read().leases.unused().take(limit).collect()
     }
 
     /// Follows the changes from now on.

@@ -59,8 +59,14 @@ pub async fn finish(
     match end? {
         End::Stopped(reason) => Err(Failure::from(reason).hint("the command was stopped")),
         End::Exited(code) => {
-            if let Err(error) = released {
-                output::note(format_args!("warning: the lease ends by itself after its time: {error}"));
+            match released {
+                Ok(()) => {}
+                Err(Error::Lost { why }) => {
+                    output::note(format_args!("warning: lost just before the command ended: {why}"))
+                }
+                Err(error) => {
+                    output::note(format_args!("warning: the lease ends by itself after its time: {error}"))
+                }
             }
             if code == 0 { Ok(()) } else { Err(Failure::passed(code)) }
         }

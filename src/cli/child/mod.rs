@@ -121,6 +121,15 @@ pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), F
     }
 }
 
+/// Runs a command that holds no lease, and ends as it does, also after a signal.
+pub async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
+    match run(job, signals, std::future::pending(), GRACE, || GRACE).await? {
+        End::Exited(0) => Ok(()),
+        End::Exited(code) => Err(Failure::passed(code)),
+        End::Stopped(error) => Err(error.into()),
+    }
+}
+
 struct Running {
     child: Child,
     /// The id of the command's first process, and of its group.

@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 
-use bellwether_client::{Leader, Value};
+use bellwether_client::{Client, Leader, Value};
 use serde_json::json;
 
 use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::follow::Outage;
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
 
@@ -14,6 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether elect scheduler -- ./scheduler     run the scheduler on one machine at a time
   bellwether elect scheduler                    show the machine that leads
+  bellwether elect scheduler --follow           print a line whenever that changes
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. The exit code is \
 that of the command. If the leadership is lost, the command gets SIGTERM, and after a fifth of --ttl \
@@ -28,6 +30,10 @@ pub struct Elect {
     /// The text that others see while this process leads [default: the name of this machine]
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
+
+    /// Show the leader now and after each change, without taking part
+    #[arg(long, conflicts_with_all = ["command", "value", "timeout", "ttl"])]
+    follow: bool,
 
     #[command(flatten)]
     hold: HoldArgs,
@@ -46,6 +52,9 @@ pub struct Elect {
 impl Elect {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
+        if self.follow {
+            return endpoints::run(Call::Read, follow(&client, &self.name, self.format.format()));
+        }
         if self.command.is_empty() {
             let leader = endpoints::request(Call::Read, client.leader(&self.name))?;
             let leader = leader
@@ -60,6 +69,22 @@ impl Elect {
             client.elect(&self.name, value, &options),
             &self.command,
         ))
+    }
+}
+
+async fn follow(client: &Client, name: &str, format: Format) -> Result<(), Failure> {
+    let (mut observer, mut outage) = (client.observe(name).await?, Outage::default());
+    loop {
+        match (observer.next().await, format) {
+            (Ok(Some(leader)), _) => show(name, &leader, format)?,
+            (Ok(None), Format::Json | Format::Jsonl) => {
+                output::data(json!({"name": name, "fencingToken": null}).to_string())?
+            }
+            (Ok(None), Format::Raw) => output::data("")?,
+            (Ok(None), Format::Table) => output::line("nobody leads")?,
+            (Err(error), _) if error.is_temporary() => outage.note(&error),
+            (Err(error), _) => return Err(error.into()),
+        }
     }
 }
 

@@ -42,12 +42,12 @@ A mistake in the file is found before anything is written. Keys that have their 
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4.
 
-The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded, and so is a file whose name ends \
-with .properties.
+The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded. In .env and .properties files, a \
+value is a number only if programs print it with the same digits, so 3.10 stays text.
 
 A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
 cannot write as they are stay text, too: 0x1F, 0o17, 007, +1, .5, 1., .inf and .nan. A tag such as !!int 0x1F \
-converts them. Other tags than those of the core schema, and aliases, are refused. $NAME in a .env file is text.";
+converts them. Other tags than those of the core schema are refused. Aliases and merge keys are expanded. $NAME in a .env file is text.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -73,6 +73,10 @@ pub struct Import {
     #[arg(long, value_enum, value_name = "FORMAT")]
     format: Option<FileFormat>,
 
+    /// The document to read, from 1, if a YAML or .properties file has several
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..), conflicts_with = "etcd")]
+    document: Option<u16>,
+
     /// Store the objects in a JSON or YAML file as values, instead of one key for each of their fields
     #[arg(long)]
     flat: bool,
@@ -90,6 +94,10 @@ pub struct Import {
     #[arg(long, requires = "place")]
     delete: bool,
 
+    /// Let --delete remove keys from the whole store: --prefix '' --delete --all
+    #[arg(long, requires = "delete")]
+    all: bool,
+
     /// Leave keys that were changed after this revision, such as that of an export
     #[arg(long, value_name = "REVISION")]
     since: Option<u64>,
@@ -100,6 +108,7 @@ pub struct Import {
 
 impl Import {
     pub fn run(self) -> Result<(), Failure> {
+        self.check_reach()?;
         if let Some(etcd) = &self.etcd {
             return endpoints::run_to_the_end(self.copy(etcd));
         }
@@ -113,7 +122,8 @@ impl Import {
             (_, true) => Objects::KeepNames,
             _ => Objects::Split,
         };
-        let source = Source::open(&self.file, self.format, objects, self.prefix())?;
+        let source =
+            Source::open(&self.file, self.format, objects, self.document.map(usize::from), self.prefix())?;
         let names = source.names()?;
         if self.delete && names.count() == 0 {
             let failure = Failure::usage("the file has no keys, so --delete would remove all");
@@ -132,6 +142,22 @@ impl Import {
             0 => Ok(()),
             _ => Err(Failure::new(Exit::PreconditionFailed, "some keys were changed by somebody else")
                 .hint("the other keys were imported; --dry-run shows the rest")),
+        }
+    }
+
+    /// An empty prefix is more often an unset variable than a wish.
+    fn check_reach(&self) -> Result<(), Failure> {
+        let prefix = if self.etcd.is_some() { self.file.as_os_str() } else { self.prefix().as_ref() };
+        match (self.delete && prefix.is_empty(), self.all) {
+            (true, false) => {
+                Err(Failure::usage("the prefix is empty, so --delete would remove all other keys and locks")
+                    .hint("to make the whole store equal to the source, add --all"))
+            }
+            (false, true) if prefix != "-" => {
+                Err(Failure::usage("--all is for the whole store, whatever the prefix")
+                    .hint("leave it out, or write --prefix '' --delete --all"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -4,16 +4,16 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use bellwether_client::{Client, LeaseId, LockStatus};
+use bellwether_client::{Client, Holder, LeaseId, LockStatus};
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cli::Failure;
 use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::formats::PAGE_ROWS;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use crate::cli::{Exit, Failure};
 
 /// A shorter wait is not worth a note.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
@@ -24,6 +24,7 @@ Examples:
   bellwether lock backup --timeout 10s -- make     give up after 10 seconds
   bellwether lock backup                           show whether somebody holds the lock
   bellwether lock --list                           list all locks with their holders
+  bellwether lock backup --release                 take the lock away from a holder that hangs
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later holder. Systems that \
 the command changes can refuse older numbers. The exit code is that of the command. If the lock is lost, \
@@ -40,6 +41,18 @@ pub struct Lock {
     /// List all locks that are held, with their holders and the number of waiters
     #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl"])]
     list: bool,
+
+    /// A text that others see beside this machine's name and the id of this process, such as the name of a job
+    #[arg(long, value_name = "TEXT", requires = "command")]
+    label: Option<String>,
+
+    /// Take the lock away from its holder. The next waiter gets it at once, so make sure that the holder has stopped
+    #[arg(long, conflicts_with_all = ["list", "command", "timeout", "ttl"])]
+    release: bool,
+
+    /// With --release: only if the holder still has this fencing token
+    #[arg(long, value_name = "TOKEN", requires = "release", conflicts_with_all = ["list", "command"])]
+    token: Option<u64>,
 
     #[command(flatten)]
     hold: HoldArgs,
@@ -59,15 +72,24 @@ impl Lock {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let Some(name) = &self.name else { return list(&client, self.format.format()) };
+        if self.release {
+            return endpoints::run(Call::Write, release(&client, name, self.token));
+        }
         if self.command.is_empty() {
-            let status = endpoints::request(Call::Read, client.lock_status(name))?;
-            return show(name, &status, self.format.format());
+            let (status, holder) = endpoints::request(Call::Read, client.lock_holder(name))?;
+            return show(name, &status, &holder, self.format.format());
         }
 
         let options = self.hold.options();
+        let lock = async {
+            match &self.label {
+                Some(label) => client.lock_with_label(name, label, &options).await,
+                None => client.lock(name, &options).await,
+            }
+        };
         let acquire = async {
             tokio::select! { biased;
-                held = client.lock(name, &options) => held,
+                held = lock => held,
                 never = note_holder(&client, name) => match never {},
             }
         };
@@ -75,17 +97,27 @@ impl Lock {
     }
 }
 
+async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(), Failure> {
+    let (status, holder) = client.lock_holder(name).await?;
+    let Some((token, lease)) = status.fencing_token.zip(status.lease) else {
+        return Err(Failure::new(Exit::NotFound, format!("nobody holds the lock {name:?}")));
+    };
+    if expected.is_some_and(|expected| expected != token) || !client.release_lock_of(name, lease).await? {
+        return Err(Failure::new(Exit::PreconditionFailed, format!("the lock {name:?} has changed hands"))
+            .hint("nothing was released; `bellwether lock --list` shows the holder"));
+    }
+    output::done(format_args!("Released the lock {name:?} with fencing token {token}{}", about(&holder)))
+}
+
 /// Says whom this process is waiting for, once it is clear that it has to wait.
 async fn note_holder(client: &Client, name: &str) -> Infallible {
     loop {
         tokio::time::sleep(NOTE_AFTER).await;
         // Without a waiter, the holder may be this process.
-        if let Ok(LockStatus { fencing_token: Some(token), lease: Some(lease), waiting: waiting @ 1.. }) =
-            client.lock_status(name).await
+        if let Ok((status @ LockStatus { fencing_token: Some(_), waiting: 1.., .. }, holder)) =
+            client.lock_holder(name).await
         {
-            output::note(format_args!(
-                "waiting for the lock {name:?}: held by lease {lease}, fencing token {token}, {waiting} waiting"
-            ));
+            output::note(format_args!("waiting for the lock {name:?}: {}", sentence(&status, &holder)));
             return std::future::pending().await;
         }
     }
@@ -100,15 +132,17 @@ struct Listing {
 #[derive(Deserialize)]
 struct Listed {
     name: String,
-    holder: Holder,
+    holder: Contender,
     waiting: u64,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Holder {
+struct Contender {
     lease: LeaseId,
     fencing_token: u64,
+    #[serde(flatten)]
+    about: Holder,
 }
 
 fn list(client: &Client, format: Format) -> Result<(), Failure> {
@@ -121,15 +155,18 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
 
     if format == Format::Table {
         let row = |Listed { name, holder, waiting }: &Listed| {
+            let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
             [
                 output::cell(name).into_owned(),
                 holder.lease.to_string(),
                 holder.fencing_token.to_string(),
                 waiting.to_string(),
+                or_dash(holder.about.age.map(age)),
+                or_dash(who(&holder.about)),
             ]
         };
         return output::print(output::table(
-            ["LOCK", "LEASE", "FENCING TOKEN", "WAITING"],
+            ["LOCK", "LEASE", "FENCING TOKEN", "WAITING", "AGE", "HOLDER"],
             locks.iter().map(row),
         ));
     }
@@ -138,7 +175,7 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
         _ => {
             let status =
                 LockStatus { fencing_token: Some(holder.fencing_token), lease: Some(holder.lease), waiting };
-            to_json(&name, &status).into_bytes()
+            to_json(&name, &status, &holder.about).into_bytes()
         }
     };
     let mut list = List::new(format);
@@ -146,23 +183,52 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
     list.end()
 }
 
-fn to_json(name: &str, status: &LockStatus) -> String {
+fn to_json(name: &str, status: &LockStatus, holder: &Holder) -> String {
     let LockStatus { fencing_token: token, lease, waiting } = status;
     let lease = lease.map(|lease| lease.to_string());
-    let json = json!({"name": name, "held": token.is_some(), "fencingToken": token, "lease": lease, "waiting": waiting});
+    let mut json = json!({"name": name, "held": token.is_some(), "fencingToken": token, "lease": lease, "waiting": waiting});
+    if token.is_some() {
+        json["holder"] = json!(holder);
+    }
     output::cell(&json.to_string()).into_owned()
 }
 
-fn show(name: &str, status: &LockStatus, format: Format) -> Result<(), Failure> {
-    let (token, lease) = (status.fencing_token, status.lease.map(|lease| lease.to_string()));
-    match (format, token, lease) {
-        (Format::Json | Format::Jsonl, ..) => output::line(to_json(name, status)),
-        (Format::Raw, token, _) => output::line(token.map(|token| token.to_string()).unwrap_or_default()),
-        (Format::Table, None, _) => output::line("free"),
-        (Format::Table, Some(token), lease) => output::line(format_args!(
-            "held by lease {}, fencing token {token}, {} waiting",
-            lease.unwrap_or_default(),
-            status.waiting
-        )),
+fn show(name: &str, status: &LockStatus, holder: &Holder, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json | Format::Jsonl => output::line(to_json(name, status, holder)),
+        Format::Raw => output::line(status.fencing_token.map(|token| token.to_string()).unwrap_or_default()),
+        Format::Table => output::line(sentence(status, holder)),
+    }
+}
+
+fn sentence(status: &LockStatus, holder: &Holder) -> String {
+    let Some(token) = status.fencing_token else { return "free".to_owned() };
+    let lease = status.lease.map(|lease| lease.to_string()).unwrap_or_default();
+    format!("held by lease {lease}, fencing token {token}, {} waiting{}", status.waiting, about(holder))
+}
+
+/// Such as ` (web-1 pid 4711 "nightly", for 3m)`, or nothing if the holder has not described itself.
+fn about(holder: &Holder) -> String {
+    let since = holder.age.map(|seconds| format!(", for {}", age(seconds))).unwrap_or_default();
+    who(holder).map(|who| format!(" ({who}{since})")).unwrap_or_default()
+}
+
+fn who(Holder { host, pid, label, .. }: &Holder) -> Option<String> {
+    let parts = [
+        host.clone(),
+        pid.map(|pid| format!("pid {pid}")),
+        label.as_ref().map(|label| format!("\"{label}\"")),
+    ];
+    let text = parts.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    (!text.is_empty()).then(|| output::cell(&text).into_owned())
+}
+
+/// One word, so that the columns before the holder can be split at spaces.
+fn age(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
     }
 }

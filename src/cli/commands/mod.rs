@@ -26,6 +26,7 @@ pub mod member;
 pub mod node;
 pub mod put;
 pub mod recover;
+pub mod register;
 pub mod resolve;
 pub mod revert;
 pub mod serve;

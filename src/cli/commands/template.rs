@@ -9,13 +9,15 @@ use std::future::pending;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bellwether_client::{Client, Error};
+use bellwether_client::{Client, Error, Watch};
+use futures::future::{select_all, try_join_all};
 use tokio::time::sleep;
 
 use self::pending::Pending;
 use self::render::{Keys, Renderer, Unrendered};
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};
 use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
@@ -56,6 +58,9 @@ pub struct Template {
     #[arg(long)]
     watch: bool,
 
+    #[command(flatten)]
+    debounce: DebounceArgs,
+
     /// The command to run after the output has changed, with its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -66,6 +71,9 @@ pub struct Template {
 
 impl Template {
     pub fn run(self) -> Result<(), Failure> {
+        if self.debounce.is_set() && !self.watch {
+            return Err(Failure::usage("--debounce needs --watch"));
+        }
         let client = self.endpoints.client()?;
         let source = render::read(&self.file).map_err(cannot("read", &self.file))?;
         let renderer = Renderer { file: self.file.clone(), source };
@@ -102,7 +110,11 @@ impl Template {
                 return Ok(());
             }
             tokio::select! {
-                changed = next_change(client, &keys), if is_answered => changed?,
+                changed = next_change(client, &keys, &self.debounce), if is_answered => match changed {
+                    Ok(()) | Err(Error::Compacted { .. }) => {}
+                    Err(error) if error.is_temporary() => tell(Unrendered::Cluster(error), &mut problem),
+                    Err(error) => return Err(error.into()),
+                },
                 () = sleep(PAUSE), if !is_answered => {}
                 end = signals.until_end() => return Err(end),
             }
@@ -149,15 +161,21 @@ fn tell(error: Unrendered, last: &mut String) {
     }
 }
 
-/// Waits until one of the keys changes after the template has read them, or until nobody can tell.
-async fn next_change(client: &Client, keys: &Keys) -> Result<(), Failure> {
-    let next = |range| async move { client.watch(&range, keys.revision).await?.next().await };
-    let changes: Vec<_> = keys.ranges().map(|range| Box::pin(next(range))).collect();
-    if changes.is_empty() {
+/// Waits until one of the keys changes after the template has read them, and then for quiet.
+async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
+    let open = |range| async move { client.watch(&range, keys.revision).await };
+    let mut watches = try_join_all(keys.ranges().map(open)).await?;
+    if watches.is_empty() {
         return pending().await;
     }
-    match futures::future::select_all(changes).await.0 {
-        Err(error) if !error.is_temporary() && !matches!(error, Error::Compacted { .. }) => Err(error.into()),
-        _ => Ok(()),
-    }
+    watches.iter_mut().for_each(|watch| watch.set_patience(STALE_AFTER));
+
+    any_change(&mut watches).await?;
+    let Some(debounce) = debounce.begin() else { return Ok(()) };
+    while debounce.more(any_change(&mut watches)).await.transpose()?.is_some() {}
+    Ok(())
+}
+
+async fn any_change(watches: &mut [Watch]) -> Result<(), Error> {
+    select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0.map(drop)
 }

@@ -3,6 +3,7 @@
 mod conditions;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bellwether_client::{
     Client, KeyValue, LeaseId, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
@@ -40,6 +41,10 @@ pub struct Txn {
     #[command(flatten)]
     parts: Parts,
 
+    /// Delete the keys of --put and --else-put together after this time, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = endpoints::ttl, conflicts_with = "file")]
+    ttl: Option<Duration>,
+
     #[command(flatten)]
     format: FormatArgs,
 
@@ -56,6 +61,16 @@ struct Parts(Vec<Part>);
 struct Part {
     list: &'static str,
     json: String,
+}
+
+impl Part {
+    /// Only a put takes the time to live.
+    fn with_ttl(&self, ttl: Option<Duration>) -> String {
+        match ttl.zip(self.json.strip_prefix("{\"put\":")) {
+            Some((ttl, rest)) => format!("{{\"ttl\":\"{}s\",\"put\":{rest}", ttl.as_secs()),
+            None => self.json.clone(),
+        }
+    }
 }
 
 const IF: &str = "if";
@@ -173,7 +188,10 @@ impl Txn {
         }
         let list = |name: &str| {
             let parts = self.parts.0.iter().filter(|part| part.list == name);
-            format!("\"{name}\":[{}]", parts.map(|part| part.json.as_str()).collect::<Vec<_>>().join(","))
+            format!(
+                "\"{name}\":[{}]",
+                parts.map(|part| part.with_ttl(self.ttl)).collect::<Vec<_>>().join(",")
+            )
         };
         Ok(format!("{{{}}}", [IF, THEN, ELSE].map(list).join(",")))
     }
@@ -205,6 +223,7 @@ struct Asked {
 struct Operation {
     put: Option<String>,
     lease: Option<LeaseId>,
+    ttl: Option<String>,
 }
 
 /// Prints what the reply does not say: the conditions that failed, and the keys that lost their time to live.
@@ -215,7 +234,7 @@ async fn explain(client: &Client, asked: &Asked, reply: &TxnReply) {
 
     let branch = if reply.succeeded { &asked.then } else { &asked.r#else };
     let lost_ttl = async |operation: &Operation| {
-        let key = operation.put.as_ref().filter(|_| operation.lease.is_none())?;
+        let key = operation.put.as_ref().filter(|_| operation.lease.is_none() && operation.ttl.is_none())?;
         aside::had_ttl(client, key, reply.revision?).await.then(|| aside::removed_ttl(key))
     };
     join_all(branch.iter().map(lost_ttl)).await.iter().flatten().for_each(output::note);

@@ -11,6 +11,7 @@ use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::aside;
 use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER};
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 
@@ -21,11 +22,13 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether watch config/                            print all changes of keys below config/
   bellwether watch config/ --initial -- ./reload      run a command for each key and change
+  bellwether watch config/ --debounce 2s -- ./reload  run it once after a burst of changes
 
 The command gets the change in BELLWETHER_TYPE (put or delete), BELLWETHER_CHANGED_KEY, BELLWETHER_VALUE and \
 BELLWETHER_REVISION, and as JSON on standard input. BELLWETHER_VALUE has no quotes around a text, and is not \
 set if the value is longer than 100 KiB or contains a zero byte. If the command fails, the watch ends with its \
-exit code, and says which flag continues it without a gap. The command may then get a change a second time.";
+exit code, and says which flag continues it without a gap. The command may then get a change a second time. With --debounce, \
+the variables have the last change, and standard input has all of them, one in each line.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -45,6 +48,9 @@ pub struct Watch {
     /// First print the existing keys, unless --from continues an earlier watch
     #[arg(long)]
     initial: bool,
+
+    #[command(flatten)]
+    debounce: DebounceArgs,
 
     /// The command for each change, with its arguments
     #[arg(last = true)]
@@ -83,34 +89,45 @@ impl Watch {
             false => KeyRange::key(&self.key),
         };
 
-        let mut after = self.from.map(|from| from - 1);
+        let (mut after, mut pending) = (self.from.map(|from| from - 1), Vec::new());
         if self.initial && self.from.is_none() {
             let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
             let mut pages = client.pages(&range, &options);
             while let Some(page) = signals.or_end(pages.next()).await?? {
                 (after, *resume) = (Some(page.revision), Some(Resume::Initial));
-                for entry in page.entries {
-                    self.tell(&Change::Put(entry), signals).await?;
+                pending.extend(page.entries.into_iter().map(Change::Put));
+                if !self.debounce.is_set() {
+                    self.tell(&mut pending, signals).await?;
                 }
             }
+            self.tell(&mut pending, signals).await?;
         }
 
         let mut watch = signals.or_end(client.watch(&range, after)).await?.map_err(failed)?;
+        watch.set_patience(STALE_AFTER);
         self.greet(client, is_prefix).await;
+        let mut outage = Outage::default();
         loop {
             // One revision may have several changes, so the place moves only after the last of them.
             *resume = Some(Resume::From(watch.revision() + 1));
-            match signals.or_end(watch.next()).await? {
-                Ok(changes) => {
+            let mut next = Some(signals.or_end(watch.next()).await?);
+            let debounce = self.debounce.begin();
+            while let Some(Ok(changes)) = next {
+                if pending.is_empty() {
                     *resume = Some(Resume::From(changes.revision));
-                    for change in &changes.changes {
-                        self.tell(change, signals).await?;
-                    }
                 }
-                Err(error) if error.is_temporary() => {
-                    output::note(format_args!("{error}; the watch goes on when a node answers"));
-                }
-                Err(error) => {
+                pending.extend(changes.changes);
+                next = match &debounce {
+                    Some(debounce) => signals.or_end(debounce.more(watch.next())).await?,
+                    None => None,
+                };
+            }
+            self.tell(&mut pending, signals).await?;
+
+            match next.and_then(Result::err) {
+                None => outage = Outage::default(),
+                Some(error) if error.is_temporary() => outage.note(&error),
+                Some(error) => {
                     resume.take_if(|_| matches!(error, Error::Compacted { .. }));
                     return Err(failed(error));
                 }
@@ -138,13 +155,19 @@ impl Watch {
         }
     }
 
-    async fn tell(&self, change: &Change, signals: &mut Signals) -> Result<(), Failure> {
+    /// Hands on the changes, and empties the list.
+    async fn tell(&self, pending: &mut Vec<Change>, signals: &mut Signals) -> Result<(), Failure> {
+        let changes = std::mem::take(pending);
         if self.command.is_empty() {
-            return print(change, self.format.format());
+            return changes.iter().try_for_each(|change| print(change, self.format.format()));
         }
-        let input = Some(format!("{}\n", change.to_json()).into_bytes());
-        let job = Job { input, ..Job::new(&self.command, variables(change)) };
-        child::run_to_success(job, signals).await
+        for batch in changes.chunks(if self.debounce.is_set() { usize::MAX } else { 1 }) {
+            let input: String = batch.iter().map(|change| change.to_json() + "\n").collect();
+            let last = batch.last().expect("no chunk is empty");
+            let job = Job { input: Some(input.into_bytes()), ..Job::new(&self.command, variables(last)) };
+            child::run_to_success(job, signals).await?;
+        }
+        Ok(())
     }
 }
 

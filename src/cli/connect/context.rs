@@ -181,6 +181,14 @@ impl Logins {
         self.0.get(&name_of(endpoints))
     }
 
+    /// Replaces a saved token, unless the user has logged out or in since it was read.
+    pub fn renew(endpoints: &[String], old: &str, new: &str) -> Result<(), Failure> {
+        let logins = Self::read()?;
+        let Some(saved) = logins.find(endpoints).filter(|saved| saved.token == old) else { return Ok(()) };
+        let renewed = SavedLogin { user: saved.user.clone(), token: new.to_owned() };
+        logins.keep(endpoints, Some(renewed)).map(drop)
+    }
+
     /// Saves a login, or with `None` deletes it. Returns the path of the file.
     pub fn keep(mut self, endpoints: &[String], login: Option<SavedLogin>) -> Result<PathBuf, Failure> {
         let name = name_of(endpoints);

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bellwether_base::duration::parse_unambiguous;
 use bellwether_client::{
     Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
 };
@@ -92,7 +93,11 @@ impl Access {
     pub fn client(&self) -> Result<Client, Failure> {
         let token = || self.token.clone().map(Login::Token);
         let password = self.password.clone().map(|(name, password)| Login::Password { name, password });
-        Ok(Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?)
+        let client = Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?;
+        let urls = self.urls.clone();
+        // If the new token cannot be saved, the old one is valid as long as it would have been.
+        client.on_token_renewal(move |old, new| drop(Logins::renew(&urls, old, new)));
+        Ok(client)
     }
 
     /// Exchanges the password for a token. Returns the user's name and the token.
@@ -324,19 +329,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let time = time(text).filter(|time| *time <= MAX_WAIT);
+    let time = parse_unambiguous(text).filter(|time| *time <= MAX_WAIT);
     time.ok_or_else(|| format!("{text:?} is not a valid duration; write 500ms, 5s or 1m"))
 }
 
 /// Parses a time to live, in whole seconds: `30s`, `1m30s`, `12h`, `7d`.
 pub fn ttl(text: &str) -> Result<Duration, String> {
-    let time = time(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
+    let time = parse_unambiguous(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
     time.ok_or_else(|| format!("{text:?} is not a valid time to live; write 30s, 10m, 12h or 7d"))
-}
-
-/// `5M` would be five months, and is more often a mistake for five minutes.
-fn time(text: &str) -> Option<Duration> {
-    bellwether_base::duration::parse(text).filter(|_| !text.contains('M'))
 }
 
 /// One hour: longer than anybody waits for one reply.

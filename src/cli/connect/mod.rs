@@ -5,5 +5,6 @@ pub mod at;
 pub mod context;
 pub mod endpoints;
 pub mod every_member;
+pub mod follow;
 pub mod grpc;
 pub mod ranges;

@@ -4,7 +4,7 @@
 use bellwether_client::Value;
 
 use super::env::Names;
-use super::{Entry, Failure, is_string, unquoted};
+use super::{Entry, Failure, is_string, typed};
 
 /// Docker refuses a file with a longer line.
 const MAX_LINE_BYTES: usize = 64 * 1024 - 1;
@@ -29,7 +29,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, String> {
     let statements = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
     let entry = |(line, text): (usize, &str)| match text.split_once('=') {
         Some((name, value)) if !name.is_empty() && !name.contains(char::is_whitespace) => {
-            Ok(Entry { key: name.to_owned(), value: unquoted(value), line: Some(line) })
+            Ok(Entry { key: name.to_owned(), value: typed(value), line: Some(line) })
         }
         _ => Err(format!("line {line}: expected NAME=value")),
     };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bellwether_client::Value;
 
-use super::{Entry, Failure, unquoted};
+use super::{Entry, Failure, typed, unquoted};
 
 /// Characters that need no quotes in any shell.
 const PLAIN: &str = "_-./:@%+,=";
@@ -91,7 +91,7 @@ fn read_value(text: &str) -> Result<(Value, &str), &'static str> {
     let Some(quote @ ('"' | '\'')) = start.chars().next() else {
         let (line, after) = next_line(text);
         let value = line.split(" #").flat_map(|value| value.split("\t#")).next().unwrap_or_default();
-        return Ok((unquoted(value.trim()), after));
+        return Ok((typed(value.trim()), after));
     };
     let (value, after) = read_quoted(&start[1..], quote).ok_or("the quote has no end")?;
     let (tail, after) = next_line(after);

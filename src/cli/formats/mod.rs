@@ -7,10 +7,11 @@
 //! | YAML | as JSON |
 //! | .env | `DB_HOST=a` and `DB_PORT=1` |
 //! | Docker's .env | the same, but never with quotes |
+//! | .properties | `db/host=a` and `db/port=1` |
 //!
 //! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
 //! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
-//! what a format does not keep. An import also reads [`dumps`] and [`properties`].
+//! what a format does not keep. An import also reads [`dumps`].
 
 mod docker;
 pub mod dumps;
@@ -20,6 +21,7 @@ mod losses;
 mod nested;
 pub mod properties;
 mod yaml;
+mod yaml_documents;
 
 use std::borrow::Cow;
 use std::io::BufRead;
@@ -50,6 +52,8 @@ pub enum FileFormat {
     Env,
     /// As env, but without quotes, for `docker run --env-file`
     DockerEnv,
+    /// name=value in each line, as Java reads it
+    Properties,
 }
 
 impl FileFormat {
@@ -66,6 +70,7 @@ impl FileFormat {
             Some("env") => Self::Env,
             Some("jsonl" | "ndjson") => Self::Jsonl,
             Some("yaml" | "yml") => Self::Yaml,
+            Some("properties") => Self::Properties,
             _ => Self::Json,
         }
     }
@@ -77,6 +82,7 @@ pub enum Writer {
     Nested(Nested),
     Env(env::Names),
     DockerEnv(env::Names),
+    Properties,
 }
 
 impl Writer {
@@ -88,6 +94,7 @@ impl Writer {
             FileFormat::Jsonl => Self::Lines,
             FileFormat::Env => Self::Env(env::Names::default()),
             FileFormat::DockerEnv => Self::DockerEnv(env::Names::default()),
+            FileFormat::Properties => Self::Properties,
         }
     }
 
@@ -110,6 +117,10 @@ impl Writer {
             Self::DockerEnv(names) => {
                 let (key, _) = as_text(name, value)?;
                 text.push_str(&docker::line(names, key, value)?);
+            }
+            Self::Properties => {
+                let (key, _) = as_text(name, value)?;
+                text.push_str(&properties::line(key, &String::from_utf8_lossy(&value.plain())));
             }
         }
         Ok(())
@@ -197,15 +208,29 @@ pub enum Objects {
 }
 
 pub fn read_with(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
+    read_document(format, text, objects, None)
+}
+
+/// `document` chooses a part of a file that has several, from 1.
+pub fn read_document(
+    format: FileFormat,
+    text: &str,
+    objects: Objects,
+    document: Option<usize>,
+) -> Result<Vec<Entry>, String> {
     match format {
+        FileFormat::Properties => properties::read(text, document),
         FileFormat::Json => nested::read(text, &Lines::of(text), objects),
-        FileFormat::Yaml => {
-            yaml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects))
-        }
+        FileFormat::Yaml => yaml_documents::to_json(text, document)
+            .and_then(|(json, lines)| nested::read(&json, &lines, objects)),
         FileFormat::Env => env::read(&with_line_feeds(text)),
         FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
         FileFormat::Jsonl => read_lines(text.as_bytes()).collect(),
     }
+}
+
+fn no_such_document(number: usize, documents: usize) -> String {
+    format!("there is no document {number}: the file has {documents}, not counting empty ones")
 }
 
 /// The text as if it had been saved with line feeds. In a file that has those, a carriage return is part of a value.
@@ -251,7 +276,7 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     Ok(Some(Entry { key: key.to_owned(), value: read.value, line: Some(line) }))
 }
 
-/// The JSON value of a text without quotes, in YAML and .env files: numbers, `true`, `false` and `null` stand for
+/// The JSON value of a text without quotes, as in YAML: numbers, `true`, `false` and `null` stand for
 /// themselves, and all other text is a string.
 fn unquoted(text: &str) -> Value {
     let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
@@ -259,6 +284,22 @@ fn unquoted(text: &str) -> Value {
         Ok(value) if (is_number && text == text.trim()) || matches!(text, "true" | "false" | "null") => value,
         _ => Value::string(text),
     }
+}
+
+/// The value of a text in a format that has only text. It is a number only if programs get the same text back.
+fn typed(text: &str) -> Value {
+    let value = unquoted(text);
+    if is_inexact(&value) { Value::string(text) } else { value }
+}
+
+/// Whether this is a number that a program will not print as it is written, such as `3.10`, `12e3456` or an id with 20
+/// digits. Most programs read numbers as floating point.
+pub fn is_inexact(value: &Value) -> bool {
+    const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
+    let Value::Json(text) = value else { return false };
+    let is_exact =
+        |number: f64| number.abs() <= MAX_EXACT_INTEGER && number.to_string() == *text && text != "-0";
+    text.parse().is_ok_and(|number| !is_exact(number))
 }
 
 #[cfg(test)]
@@ -355,7 +396,7 @@ mod tests {
             (FileFormat::Json, "{\"a\":1,\n\"b\":x}"),
             (FileFormat::Jsonl, "{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\"}"),
             (FileFormat::Yaml, "a: 1\nb: \"\\q\""),
-            (FileFormat::Yaml, "a: &x 1\nb: *x"),
+            (FileFormat::Yaml, "a: &x 1\nb: *y"),
             (FileFormat::Json, "{\"a\":{\"b\":1},\n\"\\u0061\":{\"c\":1}}"),
             (FileFormat::Json, "{\"a\":{\"b\":1,\n\"b\":1}}"),
             (FileFormat::Json, "{\"a\":{\n\"\\ud800\":1}}"),
@@ -370,6 +411,21 @@ mod tests {
         ] {
             let why = read(format, text, false).expect_err(text);
             assert!(why.contains("line 2"), "{why}");
+        }
+    }
+
+    #[test]
+    fn text_is_a_number_only_if_it_comes_back_as_written() {
+        for format in [FileFormat::Env, FileFormat::DockerEnv, FileFormat::Properties] {
+            let value = |text: &str| read_back(format, false, &format!("A={text}"))["A"].clone();
+            for text in
+                ["3.10", "1.0", "12e3456", "1e3", "-0", "007", "9007199254740993", "1234567890123456789"]
+            {
+                assert_eq!(value(text), Value::string(text));
+            }
+            for json in ["0", "-5", "8080", "0.25", "3.1", "true", "null"] {
+                assert_eq!(value(json), Value::Json(json.to_owned()));
+            }
         }
     }
 
@@ -501,6 +557,8 @@ mod tests {
 
         #[test]
         fn env_files_give_their_values_back(value in value()) {
+            // Such a number comes back as text, of which an export warns.
+            let value = if is_inexact(&value) { Value::string(&value.to_json().0) } else { value };
             let keys = BTreeMap::from([("A".to_owned(), value)]);
             // A shell has no zero bytes.
             let Ok(text) = write(FileFormat::Env, false, &keys) else { return Ok(()) };

@@ -155,6 +155,12 @@ impl<'a> Visitor<'a> for Fields<'a> {
     }
 }
 
+/// `None` if the text is no object.
+pub fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
+    let Fields(fields) = serde_json::Deserializer::from_str(json).deserialize_map(Fields(Vec::new())).ok()?;
+    Some(fields)
+}
+
 /// The reason for refusing a name that an object has already. Most readers would silently drop the first value.
 pub fn twice(name: &str, first_line: usize) -> String {
     format!(
@@ -171,8 +177,7 @@ pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, Str
     };
     while let Some((prefix, object)) = objects.pop() {
         let line = lines.find(json, object);
-        let fields = serde_json::Deserializer::from_str(object.get()).deserialize_map(Fields(Vec::new()));
-        let Fields(fields) = fields.map_err(|_| {
+        let fields = fields_of(object.get()).ok_or_else(|| {
             format!("line {line}: expected names with their values, not a list or a single value")
         })?;
         let has_slash = |(name, _): &(&RawValue, &RawValue)| {

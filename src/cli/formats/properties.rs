@@ -1,22 +1,64 @@
 //! Java's `.properties` files, as Spring uses them. Names keep their dots, so `server.port=80` is the key `server.port`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Write;
 
 use super::nested::twice;
-use super::{Entry, unquoted};
+use super::{Entry, decode_file, no_such_document, typed};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-pub fn read(text: &str) -> Result<Vec<Entry>, String> {
+/// Like Java, takes a file for ISO 8859-1 if it is not UTF-8.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    // That encoding has only control characters there, so such bytes are from Windows-1252 or from broken UTF-8.
+    let is_latin_1 = !bytes.iter().any(|byte| matches!(byte, 0 | 0x80..0xa0));
+    // Two encodings in one file: its letters in UTF-8 would become two each.
+    let has_utf_8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
+    match decode_file(bytes) {
+        Err(_) if is_latin_1 && !has_utf_8 => Ok(bytes.iter().copied().map(char::from).collect()),
+        decoded => decoded.map(Cow::from),
+    }
+}
+
+/// The line of a key. It has only ASCII, so that it means the same in both encodings.
+pub fn line(key: &str, text: &str) -> String {
+    // A file that begins with a brace would be taken for JSON.
+    let key = escaped(key, |_, c| " =:#!{".contains(c));
+    format!("{key}={}\n", escaped(text, |place, c| place == 0 && c == ' '))
+}
+
+fn escaped(text: &str, is_special: impl Fn(usize, char) -> bool) -> String {
+    let mut escaped = String::new();
+    for (place, c) in text.chars().enumerate() {
+        match c {
+            '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            '\t' => escaped.push_str("\\t"),
+            c if c == '\\' || is_special(place, c) => escaped.extend(['\\', c]),
+            ' '..='~' => escaped.push(c),
+            c => {
+                for unit in c.encode_utf16(&mut [0; 2]) {
+                    // Writing to a string cannot fail.
+                    let _ = write!(escaped, "\\u{unit:04x}");
+                }
+            }
+        }
+    }
+    escaped
+}
+
+/// `chosen` counts the documents that are not empty, from 1. Without it, the file must have only one.
+pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = (1..).zip(text.lines().map(|line| line.trim_start_matches(BLANKS)));
     let (mut entries, mut names) = (Vec::new(), BTreeMap::new());
+    // The documents so far, and the line of a separator after which no key has come yet.
+    let (mut documents, mut separator) = (0, Some(0));
     while let Some((number, line)) = lines.next() {
         let at_line = |why: &str| format!("line {number}: {why}");
-        if matches!(line.trim_end(), "#---" | "!---") && !entries.is_empty() {
-            return Err(at_line(
-                "a second document begins; save each profile as a file, and import it with its own --prefix",
-            ));
+        if matches!(line.trim_end(), "#---" | "!---") {
+            separator = Some(number);
         }
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
@@ -29,14 +71,29 @@ pub fn read(text: &str) -> Result<Vec<Entry>, String> {
         }
         whole.push_str(part);
 
+        if let Some(separator) = separator.take() {
+            documents += 1;
+            if chosen.is_none() && documents > 1 {
+                return Err(format!(
+                    "line {separator}: a second document begins; choose one with --document"
+                ));
+            }
+        }
+        if documents != chosen.unwrap_or(1) {
+            continue;
+        }
+
         let (name, value) = split(&whole);
         let (key, value) = (unescaped(name).map_err(at_line)?, unescaped(value).map_err(at_line)?);
         if let Some(first) = names.insert(key.clone(), number) {
             return Err(at_line(&twice(&key, first)));
         }
-        entries.push(Entry { key, value: unquoted(&value), line: Some(number) });
+        entries.push(Entry { key, value: typed(&value), line: Some(number) });
     }
-    Ok(entries)
+    match chosen {
+        Some(number) if number > documents => Err(no_such_document(number, documents)),
+        _ => Ok(entries),
+    }
 }
 
 /// A name ends at the first `=`, `:` or blank that has no backslash before it.
@@ -82,7 +139,7 @@ mod tests {
     fn a_file_is_read_as_java_reads_it() {
         let text = "# a\\\r\n! b\r\n server.port = 80\r\nurl:http://a/b?c=d#e\rlist a,\\\n   b\nempty\n\
                     a\\ b\\=c=C:\\\\d\\\\\ntext=\\u00e9\\ud83d\\ude00\\n\"q\" \n";
-        let entries = read(text).expect("valid");
+        let entries = read(text, None).expect("valid");
         let pairs: Vec<_> = entries.iter().map(|it| format!("{} {}", it.key, it.value.to_json().0)).collect();
         let expected = [
             "server.port 80",
@@ -96,11 +153,27 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_is_not_utf_8_is_latin_1_unless_that_is_unlikely() {
+        assert_eq!(decode(b"a=Gr\xfc\xdfe").as_deref(), Ok("a=Grüße"));
+        for bytes in [&b"a=5 \x80"[..], b"a=\xc3\xa9\nb=\xe9"] {
+            assert!(decode(bytes).expect_err("ambiguous").contains("not UTF-8"));
+        }
+    }
+
+    #[test]
+    fn a_document_can_be_chosen() {
+        let keys =
+            |chosen| read("#---\na=1\n#---\n#---\nb=2\n#---\n", Some(chosen)).map(|it| it[0].key.clone());
+        assert_eq!((keys(1), keys(2)), (Ok("a".to_owned()), Ok("b".to_owned())));
+        assert!(keys(3).expect_err("missing").contains("has 2"));
+    }
+
+    #[test]
     fn ambiguous_files_are_refused() {
         for (text, cause) in
             [("a=1\na=2", "twice"), ("a=1\n#---\nb=2", "second document"), ("\na=C:\\users", "four")]
         {
-            let why = read(text).expect_err(text);
+            let why = read(text, None).expect_err(text);
             assert!(why.starts_with("line 2") && why.contains(cause), "{why}");
         }
     }

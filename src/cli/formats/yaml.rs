@@ -1,12 +1,9 @@
-//! YAML. Its values are written as JSON, which is YAML, too. A file is read by turning it into JSON.
-
-use std::collections::BTreeMap;
+//! YAML. Its values are written as JSON, which is YAML, too. `yaml_documents` reads a file, with the scalars and tags of this module.
 
 use bellwether_client::Value;
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
+use saphyr_parser::{ScalarStyle, ScanError, Tag};
 
 use super::json::{self, Part};
-use super::nested::{Lines, twice};
 use super::unquoted;
 use crate::cli::ui::output;
 
@@ -55,82 +52,8 @@ fn string(text: &str) -> String {
         .replace('\u{ffff}', "\\uffff")
 }
 
-/// An array or object that has begun.
-#[derive(Default)]
-struct Open {
-    is_object: bool,
-    /// The parts so far. In an object, names and values count.
-    parts: usize,
-    /// The names so far, each with its line.
-    names: BTreeMap<String, usize>,
-}
-
-/// Turns a YAML document into JSON. Numbers keep their digits.
-pub fn to_json(text: &str) -> Result<(String, Lines), String> {
-    let (mut json, mut lines, mut open) = (String::new(), Lines::default(), Vec::<Open>::new());
-    for event in Parser::new_from_str(text) {
-        let (event, span) = event.map_err(|error| syntax_error(text, &error))?;
-        let line = span.start.line();
-        let at_line = |why: &str| format!("line {line}: {why}");
-        if let Event::SequenceEnd | Event::MappingEnd = event {
-            json.push(if open.pop().is_some_and(|open| open.is_object) { '}' } else { ']' });
-            continue;
-        }
-
-        let names =
-            open.last_mut().filter(|open| open.is_object && open.parts % 2 == 0).map(|open| &mut open.names);
-        let part = match (event, names) {
-            // It looks like indentation, but would move the field out of its section.
-            (Event::Scalar(name, ScalarStyle::Plain, ..), Some(_)) if name.starts_with('\u{a0}') => {
-                Err(json::NO_BREAK_SPACE.to_owned())
-            }
-            (Event::Scalar(name, ScalarStyle::Plain, ..), Some(_)) if name == "<<" => {
-                Err("merge keys are not supported; repeat the fields, or write \"<<\" for that name"
-                    .to_owned())
-            }
-            (Event::Scalar(name, style, _, tag), Some(names)) => {
-                scalar(&name, style, tag.as_deref()).map_err(|why| at_line(&why))?;
-                if let Some(first) = names.insert(name.to_string(), line) {
-                    return Err(at_line(&twice(&name, first)));
-                }
-                Ok(serde_json::Value::from(name).to_string())
-            }
-            (Event::Scalar(text, style, _, tag), None) => {
-                scalar(&text, style, tag.as_deref()).map(|value| value.to_json().0.into_owned())
-            }
-            (Event::SequenceStart(..) | Event::MappingStart(..), Some(_)) => {
-                Err("a name must be text".to_owned())
-            }
-            (Event::SequenceStart(_, tag), None) => collection("[", "seq", tag.as_deref()),
-            (Event::MappingStart(_, tag), None) => collection("{", "map", tag.as_deref()),
-            (Event::Alias(_), _) => {
-                Err("aliases such as *name are not supported; repeat the value".to_owned())
-            }
-            (Event::DocumentStart(_), _) if !json.is_empty() => Err("there is a second document; split the file at its `---` lines, and import each part with its own --prefix".to_owned()),
-            _ => continue,
-        };
-        let part = part.map_err(|why| at_line(&why))?;
-
-        if let Some(open) = open.last_mut() {
-            json.push_str(match open.parts {
-                0 => "",
-                parts if open.is_object && parts % 2 == 1 => ":",
-                _ => ",",
-            });
-            open.parts += 1;
-        }
-        if part == "[" || part == "{" {
-            open.push(Open { is_object: part == "{", ..Open::default() });
-        }
-        lines.0.push((json.len(), line));
-        json.push_str(&part);
-    }
-    // A file with nothing but comments has no keys.
-    Ok((if json.is_empty() || json == "null" { "{}".to_owned() } else { json }, lines))
-}
-
 /// The parser often notices a mistake only in the next line, and cannot tell what an editor has put there.
-fn syntax_error(text: &str, error: &ScanError) -> String {
+pub fn syntax_error(text: &str, error: &ScanError) -> String {
     let cause = |(line, text): (usize, &str)| {
         let cause = match text.trim_start_matches(' ') {
             text if text.starts_with("```") => json::FENCE,
@@ -156,14 +79,14 @@ fn unknown(tag: &str) -> String {
     format!("the tag {tag} is not supported here; remove it, or put it in quotes with the value")
 }
 
-fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result<String, String> {
+pub fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result<String, String> {
     match tag.map(spelled) {
         Some(tag) if tag != "!" && tag.strip_prefix("!!") != Some(kind) => Err(unknown(&tag)),
         _ => Ok(bracket.to_owned()),
     }
 }
 
-fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+pub fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     let Some(tag) = tag.map(spelled) else {
         return Ok(if style == ScalarStyle::Plain { plain(text) } else { Value::string(text) });
     };
@@ -208,7 +131,7 @@ fn decimal(text: &str) -> Option<Value> {
 
 /// The value of a text without quotes. Unlike in the core schema, a number that JSON cannot write with the same
 /// characters is text: `007` and `+49301234` are more often a code than a number.
-fn plain(text: &str) -> Value {
+pub fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "Null" | "NULL" => unquoted("null"),
         "True" | "TRUE" | "False" | "FALSE" => unquoted(&text.to_ascii_lowercase()),
@@ -221,14 +144,7 @@ mod tests {
     use super::*;
 
     fn to_json(text: &str) -> Result<String, String> {
-        super::to_json(text).map(|(json, _)| json)
-    }
-
-    #[test]
-    fn a_merge_key_is_refused_and_its_quoted_name_is_not() {
-        let why = to_json("c:\n  <<: {b: 1}\n").map(drop).expect_err("refused");
-        assert!(why.starts_with("line 2: merge keys"), "{why}");
-        assert!(to_json("\"<<\": 1\n").is_ok());
+        crate::cli::formats::yaml_documents::to_json(text, None).map(|(json, _)| json)
     }
 
     #[test]

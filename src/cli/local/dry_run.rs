@@ -10,12 +10,13 @@ use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::{Workers, etcd_around};
 use bellwether_node::Node;
 use bellwether_node::config::Config;
-use bellwether_server::serve::{check_files, check_host};
+use bellwether_server::serve::{certificate_warnings, check_files, check_host};
 
 /// `needs_addresses` is false for settings that may be those of another machine.
 pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
     let failed = |error| Failure::error(format!("{error:#}"));
     check_files(config).map_err(failed)?;
+    certificate_warnings(config).iter().for_each(|warning| output::note(format_args!("warning: {warning}")));
     let notes = endpoints::runtime()?.block_on(check_host(config, needs_addresses)).map_err(failed)?;
 
     let (name, dir) = (&config.name, config.data_dir.display());

@@ -1,6 +1,6 @@
 //! Collects a node's settings from all their sources.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use bellwether_node::config::WrittenSettings;
@@ -8,7 +8,12 @@ use bellwether_node::name_in;
 
 /// Adds the settings of the environment, and of the file that `--config` names, to the flags.
 pub fn complete(written: &mut WrittenSettings) {
-    written.add_environment(std::env::vars_os());
+    complete_without(written, &[]);
+}
+
+/// As [`complete`], as if these variables were not set.
+pub fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
+    written.add_environment(std::env::vars_os().filter(|(name, _)| !hidden.contains(name)));
     if let Some(path) = written.file() {
         let text = std::fs::read_to_string(&path);
         written.add_file(&path, text);

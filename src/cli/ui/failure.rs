@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 use std::process::ExitCode;
 
+use bellwether_base::env::tls::advice_for;
 use bellwether_client::Error;
 
 use crate::cli::ui::output::{self, shell};
@@ -124,7 +125,9 @@ impl From<Error> for Failure {
             Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
             Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
-            Error::Unreachable { why } if why.contains("certificate expired") => {
+            Error::Unreachable { why }
+                if why.contains("certificate expired") || why.contains(": Expired") =>
+            {
                 (Exit::Error, Some("renew the node's certificate, unless this machine's clock is wrong"))
             }
             Error::Unreachable { why } if why.contains("CertificateExpired") => {
@@ -134,6 +137,7 @@ impl From<Error> for Failure {
                 Exit::Error,
                 Some("check the clocks of this machine, and of the one that issued the certificate"),
             ),
+            Error::Unreachable { why } if advice_for(why).is_some() => (Exit::Error, advice_for(why)),
             // Either side may have rejected the other's certificate.
             Error::Unreachable { why } if why.to_lowercase().contains("certificate") => {
                 let hint =

@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "node", "lab"]),
     ("Keys", &["get", "put", "del", "ls", "incr", "txn", "watch", "history", "revert"]),
     ("Files", &["import", "export", "template"]),
-    ("Coordination", &["lock", "elect", "lease"]),
+    ("Coordination", &["lock", "elect", "register", "lease"]),
     ("Monitoring", &["status", "doctor", "top", "du", "alarm", "healthcheck", "bench"]),
     (
         "Running a cluster",

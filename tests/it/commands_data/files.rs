@@ -140,3 +140,33 @@ async fn a_failure_leaves_a_file_that_is_written_in_place_as_it_was() {
     }
     user.done("chmod +w dir").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_and_ids_keep_their_digits() {
+    let user = User::new().await;
+    let latin_1 = r"printf 'VERSION=3.10\nCOMMIT=12e3456\nPORT=80\nCITY=K\xf6ln\n'";
+    user.done(&format!("{latin_1} | bellwether import --format properties --prefix a/")).await;
+    let keys = user.done("bellwether export a/ | tr -d ' \\n'").await.out;
+    assert_eq!(keys, r#"{"CITY":"Köln","COMMIT":"12e3456","PORT":80,"VERSION":"3.10"}"#);
+
+    user.done("bellwether export a/ --file a.properties").await;
+    assert_eq!(user.read("a.properties"), "CITY=K\\u00f6ln\nCOMMIT=12e3456\nPORT=80\nVERSION=3.10\n");
+    assert!(user.done("bellwether import a.properties --prefix a/").await.out.contains("4 unchanged"));
+
+    user.write("a.yaml", "first: 1\n---\nbase: &base {version: 3.10}\nweb:\n  <<: *base\n---\n");
+    let ran = user.done("bellwether import a.yaml --document 2 --prefix y/").await;
+    assert!(ran.out.starts_with("2 added") && ran.told.contains("3.10 is a number in YAML"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unset_prefix_does_not_empty_the_store() {
+    let user = User::new().await;
+    user.put("other", "1").await;
+    user.write("a.json", r#"{"a":1}"#);
+    for source in ["a.json --prefix \"$UNSET\"", "--etcd \"$BELLWETHER_ENDPOINT\" \"$UNSET\""] {
+        let ran = user.run(&format!("bellwether import {source} --delete")).await;
+        assert!(ran.code == Some(2) && ran.told.contains("--all"), "{ran:?}");
+    }
+    let ran = user.done("bellwether import a.json --prefix '' --delete --all").await;
+    assert!(ran.out.contains("1 added, 0 changed, 1 removed"), "{ran:?}");
+}

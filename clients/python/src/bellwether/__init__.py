@@ -9,10 +9,11 @@
 generator that yields the requests and pauses it needs (`_steps`), and the two clients only carry those out.
 """
 
-from ._asyncio import AsyncClient, AsyncLock
-from ._blocking import Client, Lock
+from ._asyncio import AsyncClient, AsyncLock, AsyncRegistration, AsyncWatch
+from ._blocking import Client, Lock, Registration, Watch
 from ._errors import (
     AuthError,
+    ClosedError,
     CompactedError,
     ConditionFailedError,
     Error,
@@ -23,14 +24,17 @@ from ._errors import (
     UnavailableError,
 )
 from ._values import Change, Compare, Entry, Leader, Listing, Op, TxnResult
-from ._watch import View
+from ._view import View
 
 __all__ = [
     "AsyncClient",
     "AsyncLock",
+    "AsyncRegistration",
+    "AsyncWatch",
     "AuthError",
     "Change",
     "Client",
+    "ClosedError",
     "CompactedError",
     "Compare",
     "ConditionFailedError",
@@ -44,7 +48,13 @@ __all__ = [
     "Op",
     "OutcomeUnknownError",
     "RefusedError",
+    "Registration",
     "TxnResult",
     "UnavailableError",
     "View",
+    "Watch",
 ]
+
+# `help` and tracebacks then show the names that users import.
+for _name in __all__:
+    globals()[_name].__module__ = __name__

@@ -1,59 +1,136 @@
 """Carries out the steps of operations with asyncio, and those in the background as tasks."""
 
 import asyncio
-import functools
+import os
+import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 import httpx
 
-from . import _keys, _locks, _settings, _watch
+from . import _keys, _locks, _register, _settings, _view, _watch
+from ._errors import ClosedError
 from ._session import Session
-from ._settings import File
-from ._steps import Sleep, Start, Steps, T
-from ._values import Change
+from ._steps import Job, Sleep, Steps, T, describe
+from ._tls import File
+from ._values import Change, Leader
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
 
+# The connections and tasks of parent processes. They are kept, because their cleanup would act on the parent's selector.
+_INHERITED: list[object] = []
+
+
+class _Task:
+    def __init__(self, driver: "_Driver", job: Job) -> None:
+        self._driver, self.job = driver, job
+        self._is_cancelled = False
+        self.start()
+
+    def start(self) -> None:
+        self._driver.tasks.add(self)
+        self._process = os.getpid()
+        self.running = asyncio.create_task(self._work())
+
+    async def _work(self) -> None:
+        await self._driver.run(self.job.steps(), outlives_close=True)
+        # Not if the end of its event loop has cancelled it, because the next loop starts it again.
+        self._driver.tasks.discard(self)
+
+    def cancel(self) -> None:
+        self._driver.tasks.discard(self)
+        self._is_cancelled = True
+        self.stop()
+
+    def stop(self) -> None:
+        loop = self.running.get_loop()
+        if self._process == os.getpid() and not loop.is_closed():
+            # A view may be closed from any thread.
+            loop.call_soon_threadsafe(self.running.cancel)
+
+    def resume(self) -> bool:
+        self._driver.follow_loop()
+        return not self._is_cancelled
+
 
 class _Driver:
     def __init__(self, options: _settings.HttpOptions) -> None:
+        self._options = options
         self._http = httpx.AsyncClient(**options)
+        self._is_closed = False
+        self._process = os.getpid()
+        self._loop: asyncio.AbstractEventLoop | None = None
         # The event loop keeps only weak references to its tasks.
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self.tasks: set[_Task] = set()
+        self._releases: set[asyncio.Task[Any]] = set()
 
-    async def run(self, steps: Steps[T]) -> T:
-        result: Any = None
-        while True:
-            try:
-                step = steps.send(result)
-            except StopIteration as end:
-                value: T = end.value
-                return value
+    async def run(self, steps: Steps[T], *, outlives_close: bool = False) -> T:
+        self.follow_loop()
+        try:
+            step = steps.send(None)
+            while True:
+                if self._is_closed and not outlives_close:
+                    step = steps.throw(ClosedError("the client is closed"))
+                    continue
+                step = steps.send(await self._take(step))
+        except StopIteration as end:
+            value: T = end.value
+            return value
+        finally:
+            steps.close()
 
-            if isinstance(step, Sleep):
-                await asyncio.sleep(step.seconds)
-                result = None
-            elif isinstance(step, Start):
-                result = self.start(step.steps)
-            else:
-                try:
-                    result = await self._http.send(step)
-                except httpx.RequestError as error:
-                    result = error
+    async def _take(self, step: httpx.Request | Sleep | Job) -> object:
+        if isinstance(step, Sleep):
+            await asyncio.sleep(step.seconds)
+            return None
+        if isinstance(step, Job):
+            return _Task(self, step)
+        try:
+            return await self._http.send(step)
+        except (httpx.RequestError, OSError) as error:
+            return error
 
-    def start(self, steps: Steps[T]) -> asyncio.Task[T]:
-        task = asyncio.create_task(self.run(steps))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+    async def run_shielded(self, steps: Steps[T]) -> T:
+        """A cancel scope of anyio cancels every await, which must not keep a lock."""
+        task = asyncio.create_task(self.run(steps, outlives_close=not self._is_closed))
+        self._releases.add(task)
+        task.add_done_callback(self._releases.discard)
+        return await asyncio.shield(task)
+
+    def follow_loop(self) -> None:
+        """In a new process or after the end of an event loop, opens new connections and starts the jobs again."""
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            return
+        is_forked = os.getpid() != self._process
+        self._loop = self._loop or loop
+        if self._is_closed or (not is_forked and (loop is self._loop or self._loop.is_running())):
+            return
+
+        tasks, self.tasks = self.tasks, set()
+        if is_forked:
+            _INHERITED.append((self._http, self._releases, [task.running for task in tasks]))
+        self._http, self._releases = httpx.AsyncClient(**self._options), set()
+        self._process, self._loop = os.getpid(), loop
+        for task in tasks:
+            task.stop()
+            if task.job.is_inherited or not is_forked:
+                task.start()
 
     async def close(self) -> None:
-        for task in self._tasks:
+        self.follow_loop()
+        self._is_closed = True
+        tasks = self.tasks.copy()
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        endings = [self.run(task.job.on_close(), outlives_close=True) for task in tasks if task.job.on_close]
+        await asyncio.gather(*endings, *self._releases, *(task.running for task in tasks), return_exceptions=True)
         await self._http.aclose()
 
 
@@ -65,23 +142,54 @@ class _Facade(Protocol[Core_co]):
 
 
 def _method(
-    operation: Callable[Concatenate[Core_co, P], Steps[T]],
+    operation: Callable[Concatenate[Core_co, P], Steps[T]], name: str | None = None
 ) -> Callable[Concatenate[_Facade[Core_co], P], Coroutine[Any, Any, T]]:
-    @functools.wraps(operation)
     async def method(self: _Facade[Core_co], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await self._driver.run(operation(self._core, *args, **kwargs))
 
+    describe(method, operation, name)
     return method
 
 
-class _Watch(AsyncIterator[Change]):
-    """Unlike a generator, it can go on after a timeout has cancelled a wait."""
+class AsyncWatch(_watch.WatchState[T], AsyncIterator[T]):
+    """Unlike a generator, it can go on after a timeout has cancelled a wait. It ends when it or its client is closed."""
 
-    def __init__(self, driver: _Driver, cursor: _watch.Cursor) -> None:
-        self._driver, self._cursor = driver, cursor
+    def __init__(self, driver: _Driver, feed: _watch.Feed[T]) -> None:
+        super().__init__(feed)
+        self._driver = driver
 
-    async def __anext__(self) -> Change:
-        return await self._driver.run(self._cursor.next())
+    async def __anext__(self) -> T:
+        with suppress(ClosedError):
+            return await self._driver.run(self._feed.next())
+        raise StopAsyncIteration
+
+    async def __aenter__(self) -> "Self":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    async def aclose(self) -> None:
+        """`close`, for `contextlib.aclosing`."""
+        self.close()
+
+
+class AsyncRegistration(_register.RegistrationState):
+    """A key that stays until `close` or the end of an `async with` block, while the event loop runs."""
+
+    def __init__(self, driver: _Driver, presence: _register.Presence) -> None:
+        super().__init__(presence)
+        self._driver = driver
+
+    async def __aenter__(self) -> "Self":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Deletes the key, unless somebody else has written it since."""
+        await self._driver.run_shielded(self._core.end())
 
 
 class AsyncLock(_locks.LockState):
@@ -98,67 +206,130 @@ class AsyncLock(_locks.LockState):
 
 
 class AsyncClient:
-    """`Client` for one asyncio event loop. A write that you cancel may still be applied."""
+    """`Client` for one asyncio event loop at a time. A write that you cancel may still be applied."""
 
     def __init__(
         self,
         endpoints: str | Iterable[str] | None = None,
         *,
         timeout: float = 10,
+        context: str | None = None,
         user: str | None = None,
         password: str | None = None,
         cacert: File | None = None,
         cert: File | None = None,
         key: File | None = None,
     ) -> None:
-        settings = _settings.resolve(endpoints, timeout, user, password, cacert, cert, key)
+        settings = _settings.resolve(endpoints, timeout, context, user, password, cacert, cert, key)
         self._core, self._driver = Session(settings), _Driver(settings.http)
 
-    async def __aenter__(self) -> Self:
+    async def __aenter__(self) -> "Self":
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:
+        """See `Client.close`."""
         await self._driver.close()
 
     get = _method(_keys.get)
     get_bytes = _method(_keys.get_bytes)
     entry = _method(_keys.entry)
-    list = _method(_keys.list_keys)
+    list = _method(_keys.list_keys, "list")
     put = _method(_keys.put)
     delete = _method(_keys.delete)
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)
     txn = _method(_keys.txn)
     leader = _method(_keys.leader)
-    view = _method(_watch.view)
+    view = _method(_view.view)
 
-    async def watch(self, prefix: str = "", *, after: int | None = None) -> AsyncIterator[Change]:
+    async def watch(self, prefix: str = "", *, after: int | None = None) -> AsyncWatch[Change]:
         """See `Client.watch`. The watch begins when this is awaited: `async for change in await client.watch()`."""
-        return _Watch(self._driver, await self._driver.run(_watch.begin(self._core, prefix, after)))
+        return AsyncWatch(self._driver, await self._driver.run(_watch.changes(self._core, prefix, after)))
 
-    def lock(self, name: str, *, ttl: float = 30, wait: float | None = None) -> AbstractAsyncContextManager[AsyncLock]:
-        """See `Client.lock`."""
-        return self._hold("locks", name, b"", ttl, wait)
+    async def observe(self, name: str) -> AsyncWatch[Leader | None]:
+        """See `Client.observe`."""
+        return AsyncWatch(self._driver, await self._driver.run(_watch.leaders(self._core, name)))
+
+    async def register(self, key: str, value: object, *, ttl: float = 10) -> AsyncRegistration:
+        """See `Client.register`."""
+        presence = _register.Presence(self._core, key, value, ttl)
+        return AsyncRegistration(self._driver, await self._driver.run(presence.begin()))
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float = 30,
+        wait: float | None = None,
+        label: str | None = None,
+        on_lost: Callable[[], object] | None = None,
+        cancel_on_loss: bool = False,
+    ) -> AbstractAsyncContextManager[AsyncLock]:
+        """See `Client.lock`. With `cancel_on_loss`, a loss cancels the block, which then raises `LockLostError`."""
+        return self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost, cancel_on_loss)
 
     def elect(
-        self, name: str, value: object, *, ttl: float = 30, wait: float | None = None
+        self,
+        name: str,
+        value: object,
+        *,
+        ttl: float = 30,
+        wait: float | None = None,
+        on_lost: Callable[[], object] | None = None,
+        cancel_on_loss: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLock]:
-        """See `Client.elect`."""
-        return self._hold("elections", name, value, ttl, wait)
+        """See `Client.elect`, and `lock`."""
+        return self._hold("elections", name, lambda: value, ttl, wait, on_lost, cancel_on_loss)
 
     @asynccontextmanager
     async def _hold(
-        self, kind: str, name: str, value: object, ttl: float, wait: float | None
+        self,
+        kind: str,
+        name: str,
+        value: Callable[[], object],
+        ttl: float,
+        wait: float | None,
+        on_lost: Callable[[], object] | None,
+        cancel_on_loss: bool,
     ) -> AsyncIterator[AsyncLock]:
         # A decorator runs this again for each call, and each must have its own place in the queue.
-        contender = _locks.Contender(self._core, kind, name, value, ttl, wait)
+        contender = _locks.Contender(self._core, kind, name, value(), ttl, wait)
+        canceller = _Canceller()
+        callbacks = [it for it in (on_lost, canceller.cancel if cancel_on_loss else None) if it]
         try:
-            yield AsyncLock(self._driver, await self._driver.run(contender.acquire()))
+            yield AsyncLock(self._driver, await self._driver.run(contender.acquire(callbacks)))
+        except asyncio.CancelledError:
+            if not canceller.take_back():
+                raise
         finally:
-            # A cancel scope of anyio cancels every await, which must not keep the lock.
-            loss = await asyncio.shield(self._driver.start(contender.release()))
+            canceller.disarm()
+            loss = await self._driver.run_shielded(contender.release())
         if loss:
             raise loss
+
+
+class _Canceller:
+    """Cancels the present task, and tells that cancellation from others, as `asyncio.timeout` does."""
+
+    def __init__(self) -> None:
+        self._task = asyncio.current_task()
+        self._has_cancelled = False
+
+    def cancel(self) -> None:
+        if self._task:
+            self._has_cancelled = self._task.cancel()
+
+    def take_back(self) -> bool:
+        """Returns whether this was the only reason for a cancellation."""
+        has_cancelled, self._has_cancelled = self._has_cancelled, False
+        if has_cancelled and self._task and sys.version_info >= (3, 11):
+            return self._task.uncancel() == 0
+        return has_cancelled
+
+    def disarm(self) -> None:
+        # The block may have caught the cancellation itself.
+        self.take_back()
+        self._task = None

@@ -1,87 +1,149 @@
 """Carries out the steps of operations with blocking calls, and those in the background on threads."""
 
-import functools
+import atexit
 import os
 import threading
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 import httpx
 
-from . import _keys, _locks, _settings, _watch
-from ._errors import Error
+from . import _keys, _locks, _register, _settings, _view, _watch
+from ._errors import ClosedError
 from ._session import Session
-from ._settings import File
-from ._steps import Sleep, Start, Steps, T
-from ._values import Change
+from ._steps import Job, Sleep, Steps, T, describe, until
+from ._tls import File
+from ._values import Change, Leader
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
 
 
-class _StoppedError(Error):
-    pass
+class _Task:
+    def __init__(self, driver: "_Driver", job: Job) -> None:
+        self._driver, self.job = driver, job
+        self._cancelled = threading.Event()
 
+    def start(self) -> None:
+        # After a fork, the lock of the old event may be held by a thread that is gone.
+        self._cancelled = threading.Event()
+        self._driver.tasks.add(self)
+        threading.Thread(target=self._work, name="bellwether", daemon=True).start()
 
-class _Task(threading.Event):
-    """Set when the steps are to end."""
+    def _work(self) -> None:
+        try:
+            self._driver.run(until(self._cancelled.is_set, self.job.steps()), self._cancelled)
+        except Exception:
+            # Closing the client also takes the connections away.
+            if not self._cancelled.is_set():
+                raise
+        finally:
+            self._driver.tasks.discard(self)
 
-    cancel = threading.Event.set
+    def cancel(self) -> None:
+        self._driver.tasks.discard(self)
+        self._cancelled.set()
+
+    def resume(self) -> bool:
+        self._driver.follow_fork()
+        return not self._cancelled.is_set()
 
 
 class _Driver:
     def __init__(self, options: _settings.HttpOptions) -> None:
+        self._options = options
         self._http = httpx.Client(**options)
-        self._closed = _Task()
+        self._closed = threading.Event()
         self._process = os.getpid()
-        self._tasks: set[_Task] = set()
+        # Has the id of each process that has begun to use this driver. `setdefault` decides between its threads.
+        self._adopters: dict[int, object] = {}
+        self.tasks: set[_Task] = set()
+        _DRIVERS.add(self)
 
-    def run(self, steps: Steps[T], task: _Task | None = None) -> T:
-        if os.getpid() != self._process:
-            # Both processes would read from the same connections, and get each other's responses.
-            raise Error("this client belongs to the process before the fork; create a new one")
-
-        task = task or self._closed
+    def run(self, steps: Steps[T], cancelled: threading.Event | None = None) -> T:
+        """`cancelled` ends pauses early. Steps that have one go on while the client is being closed."""
+        self.follow_fork()
         result: Any = None
-        while not task.is_set() and not self._closed.is_set():
-            try:
+        try:
+            step = steps.send(None)
+            while True:
+                if cancelled is None and self._closed.is_set():
+                    step = steps.throw(ClosedError("the client is closed"))
+                    continue
+                result = self._take(step, cancelled or self._closed)
                 step = steps.send(result)
-            except StopIteration as end:
-                value: T = end.value
-                return value
+        except StopIteration as end:
+            value: T = end.value
+            return value
+        finally:
+            steps.close()
 
-            if isinstance(step, Sleep):
-                result = task.wait(step.seconds)
-            elif isinstance(step, Start):
-                result = self._start(step.steps)
-            else:
-                try:
-                    result = self._http.send(step)
-                except httpx.RequestError as error:
-                    result = error
-        raise _StoppedError("the client is closed")
+    def _take(self, step: httpx.Request | Sleep | Job, cancelled: threading.Event) -> object:
+        if isinstance(step, Sleep):
+            return cancelled.wait(step.seconds)
+        if isinstance(step, Job):
+            task = _Task(self, step)
+            task.start()
+            if self._closed.is_set():
+                task.cancel()
+            return task
+        try:
+            return self._http.send(step)
+        except (httpx.RequestError, OSError) as error:
+            return error
 
-    def _start(self, steps: Steps[None]) -> _Task:
-        def work() -> None:
-            try:
-                self.run(steps, task)
-            except Exception:
-                # Closing the client also takes the connections away.
-                if not task.is_set():
-                    raise
-            finally:
-                self._tasks.discard(task)
+    def follow_fork(self) -> None:
+        """In a new process, opens new connections, and starts the jobs again that it inherits."""
+        process, ticket = os.getpid(), object()
+        if process == self._process or self._closed.is_set():
+            return
+        if self._adopters.setdefault(process, ticket) is not ticket:
+            # Another thread is doing this, and the parent's connections must not be used meanwhile.
+            while self._process != process:
+                threading.Event().wait(0.001)
+            return
 
-        task = _Task()
-        self._tasks.add(task)
-        threading.Thread(target=work, name="bellwether", daemon=True).start()
-        return task
+        # Both processes would read from the same connections, and get each other's responses.
+        _INHERITED.append(self._http)
+        self._http, self._closed = httpx.Client(**self._options), threading.Event()
+        inherited, self.tasks = [task for task in self.tasks if task.job.is_inherited], set()
+        self._process = process
+        for task in inherited:
+            task.start()
 
     def close(self) -> None:
-        for task in [*self._tasks.copy(), self._closed]:
+        self.follow_fork()
+        if self._closed.is_set():
+            return
+        self._closed.set()
+        tasks = self.tasks.copy()
+        for task in tasks:
             task.cancel()
+        for task in tasks:
+            if task.job.on_close:
+                self.run(task.job.on_close(), threading.Event())
         self._http.close()
+
+
+_DRIVERS: "weakref.WeakSet[_Driver]" = weakref.WeakSet()
+# The connections of parent processes. They are kept, because only their owner may close them.
+_INHERITED: list[httpx.Client] = []
+
+
+def _follow_fork() -> None:
+    """A callback must run in the child even if it never calls the client. Other clients can wait for their next use."""
+    for driver in list(_DRIVERS):
+        if any(task.job.is_inherited for task in driver.tasks):
+            driver.follow_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_follow_fork)
 
 
 class _Facade(Protocol[Core_co]):
@@ -91,24 +153,53 @@ class _Facade(Protocol[Core_co]):
     def _core(self) -> Core_co: ...
 
 
-def _method(operation: Callable[Concatenate[Core_co, P], Steps[T]]) -> Callable[Concatenate[_Facade[Core_co], P], T]:
-    @functools.wraps(operation)
+def _method(
+    operation: Callable[Concatenate[Core_co, P], Steps[T]], name: str | None = None
+) -> Callable[Concatenate[_Facade[Core_co], P], T]:
     def method(self: _Facade[Core_co], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._driver.run(operation(self._core, *args, **kwargs))
 
+    describe(method, operation, name)
     return method
 
 
-class _Watch(Iterator[Change]):
-    """Unlike a generator, it can go on after an exception. It ends when the client is closed."""
+class Watch(_watch.WatchState[T], Iterator[T]):
+    """Unlike a generator, it can go on after an exception. It ends when it or its client is closed."""
 
-    def __init__(self, driver: _Driver, cursor: _watch.Cursor) -> None:
-        self._driver, self._cursor = driver, cursor
+    def __init__(self, driver: _Driver, feed: _watch.Feed[T]) -> None:
+        super().__init__(feed)
+        self._driver = driver
 
-    def __next__(self) -> Change:
-        with suppress(_StoppedError):
-            return self._driver.run(self._cursor.next())
+    def __next__(self) -> T:
+        with suppress(ClosedError):
+            return self._driver.run(self._feed.next())
         raise StopIteration
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Registration(_register.RegistrationState):
+    """A key that stays until `close`, the end of a `with` block, or the end of this process."""
+
+    def __init__(self, driver: _Driver, presence: _register.Presence) -> None:
+        super().__init__(presence)
+        self._driver = driver
+        atexit.register(self.close)
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Deletes the key, unless somebody else has written it since."""
+        atexit.unregister(self.close)
+        self._driver.run(self._core.end())
 
 
 class Lock(_locks.LockState):
@@ -125,10 +216,10 @@ class Lock(_locks.LockState):
 
 
 class Client:
-    """A client of one cluster. Threads can share it, but a forked process needs its own.
+    """A client of one cluster. Threads can share it. After a fork, the child has its views, but none of its locks.
 
-    Without arguments, it reads the variables of the command line, such as `BELLWETHER_ENDPOINT`. `timeout` is the
-    number of seconds for which a request is tried, on all nodes together.
+    Without arguments, it finds the cluster as the command line does, by `BELLWETHER_ENDPOINT` or a context of
+    `bellwether.toml`. `timeout` is the number of seconds for which a request is tried, on all nodes together.
     """
 
     def __init__(
@@ -136,63 +227,99 @@ class Client:
         endpoints: str | Iterable[str] | None = None,
         *,
         timeout: float = 10,
+        context: str | None = None,
         user: str | None = None,
         password: str | None = None,
         cacert: File | None = None,
         cert: File | None = None,
         key: File | None = None,
     ) -> None:
-        settings = _settings.resolve(endpoints, timeout, user, password, cacert, cert, key)
+        settings = _settings.resolve(endpoints, timeout, context, user, password, cacert, cert, key)
         self._core, self._driver = Session(settings), _Driver(settings.http)
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
+        """Releases this client's locks, deletes its registrations, and ends its views and watches."""
         self._driver.close()
 
     get = _method(_keys.get)
     get_bytes = _method(_keys.get_bytes)
     entry = _method(_keys.entry)
-    list = _method(_keys.list_keys)
+    list = _method(_keys.list_keys, "list")
     put = _method(_keys.put)
     delete = _method(_keys.delete)
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)
     txn = _method(_keys.txn)
     leader = _method(_keys.leader)
-    view = _method(_watch.view)
+    view = _method(_view.view)
 
-    def watch(self, prefix: str = "", *, after: int | None = None) -> Iterator[Change]:
+    def watch(self, prefix: str = "", *, after: int | None = None) -> Watch[Change]:
         """Yields each change of the keys with this prefix once and in order, after this call or a revision.
 
         It waits through outages, and raises `CompactedError` if changes were missed.
         """
-        return _Watch(self._driver, self._driver.run(_watch.begin(self._core, prefix, after)))
+        return Watch(self._driver, self._driver.run(_watch.changes(self._core, prefix, after)))
 
-    def lock(self, name: str, *, ttl: float = 30, wait: float | None = None) -> AbstractContextManager[Lock]:
+    def observe(self, name: str) -> Watch[Leader | None]:
+        """Yields the leader of an election, now and after each change. `None` means that nobody leads."""
+        return Watch(self._driver, self._driver.run(_watch.leaders(self._core, name)))
+
+    def register(self, key: str, value: object, *, ttl: float = 10) -> Registration:
+        """Writes a key, and keeps it for as long as this process lives. If it dies, the key goes after `ttl` seconds.
+
+        Watchers see none of the renewals. A key that was lost, as in an outage, is written again.
+        """
+        return Registration(self._driver, self._driver.run(_register.Presence(self._core, key, value, ttl).begin()))
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: float = 30,
+        wait: float | None = None,
+        label: str | None = None,
+        on_lost: Callable[[], object] | None = None,
+    ) -> AbstractContextManager[Lock]:
         """Holds a lock during a `with` block, and renews it in the background.
 
         If this process dies, the lock is free after `ttl` seconds. `LockTimeoutError` is raised if another client holds
-        it for longer than `wait`, and `LockLostError` at the end of the block if it may have been lost.
+        it for longer than `wait`, and `LockLostError` at the end of the block if it may have been lost. `on_lost` is
+        called on another thread as soon as that is so. Operators see the `label` beside this host and process.
         """
-        return self._hold("locks", name, b"", ttl, wait)
+        return self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost)
 
     def elect(
-        self, name: str, value: object, *, ttl: float = 30, wait: float | None = None
+        self,
+        name: str,
+        value: object,
+        *,
+        ttl: float = 30,
+        wait: float | None = None,
+        on_lost: Callable[[], object] | None = None,
     ) -> AbstractContextManager[Lock]:
         """Like `lock`, but for the leadership of an election. `leader` returns the `value` to other clients."""
-        return self._hold("elections", name, value, ttl, wait)
+        return self._hold("elections", name, lambda: value, ttl, wait, on_lost)
 
     @contextmanager
-    def _hold(self, kind: str, name: str, value: object, ttl: float, wait: float | None) -> Iterator[Lock]:
+    def _hold(
+        self,
+        kind: str,
+        name: str,
+        value: Callable[[], object],
+        ttl: float,
+        wait: float | None,
+        on_lost: Callable[[], object] | None,
+    ) -> Iterator[Lock]:
         # A decorator runs this again for each call, and each must have its own place in the queue.
-        contender = _locks.Contender(self._core, kind, name, value, ttl, wait)
+        contender = _locks.Contender(self._core, kind, name, value(), ttl, wait)
         try:
-            yield Lock(self._driver, self._driver.run(contender.acquire()))
+            yield Lock(self._driver, self._driver.run(contender.acquire([on_lost] if on_lost else [])))
         finally:
             loss = self._driver.run(contender.release())
         if loss:

@@ -9,6 +9,10 @@ class Error(Exception):
         self.code = code
 
 
+class ClosedError(Error):
+    """The client was closed, or its watch, view or registration."""
+
+
 class UnavailableError(Error):
     """No node could serve the request in time. Nothing was changed, so it is safe to try again."""
 

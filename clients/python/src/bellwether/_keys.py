@@ -41,8 +41,8 @@ def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Ste
     return (yield from list_in_cluster(session, prefix, stale))[0]
 
 
-def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str]]:
-    """Also returns the id of the cluster to which the revision belongs."""
+def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str | None]]:
+    """Also returns the id of the cluster to which the revision belongs, if the node names it."""
     listing = Listing()
     headers: dict[str, str] = {}
     place: Json = _consistency(stale)
@@ -50,11 +50,12 @@ def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[L
         response = yield from session.call(
             Call("GET", "/v1/keys", {"prefix": prefix, "limit": PAGE_ROWS, **place}, headers=headers)
         )
-        page, headers = parse(response), {CLUSTER: response.headers[CLUSTER]}
+        page, cluster = parse(response), response.headers.get(CLUSTER)
+        headers = {CLUSTER: cluster} if cluster else {}
         listing.revision = listing.revision or page["revision"]
         listing.update((key_of(row), value_of(row)) for row in page["keys"])
         if not page["more"]:
-            return listing, headers[CLUSTER]
+            return listing, cluster
 
         # The next page may come from another node, which must first reach the revision.
         place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}

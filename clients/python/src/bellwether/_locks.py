@@ -9,11 +9,17 @@ that time is still left, so that the holder can stop before the next one begins:
 
     confirmed      renewed      again      is_lost      the lease ends
     0              10 s         ...        24 s         30 s or later
+
+A holder also watches its own key, so it learns at once that somebody has deleted that or revoked the lease.
 """
 
-import logging
+import inspect
 import math
-from collections.abc import Iterable
+import os
+import socket
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from ._errors import (
     CompactedError,
@@ -24,18 +30,31 @@ from ._errors import (
     RefusedError,
     UnavailableError,
 )
+from ._freshness import log
 from ._keys import raw_txn, result_of
-from ._session import Call, Session
-from ._steps import Sleep, Start, Steps, Task, now
-from ._values import Compare, Op, TxnResult, segment, to_fields
+from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
+from ._session import Call, Session, parse
+from ._steps import Job, Sleep, Steps, Task, now
+from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
 from ._watch import POLL_SECONDS, Cursor
 
-# The shortest lease that the cluster grants, and the longest name that its other clients accept.
-MIN_TTL, MAX_NAME_BYTES = 2, 255
+# The longest name and label that the other clients accept.
+MAX_NAME_BYTES, MAX_LABEL_BYTES = 255, 256
 LOOK_SECONDS = 0.02
 RETRY_SECONDS = 0.2
+# A lock that is held for a shorter time needs no watch, because its key is checked at the release.
+WATCH_AFTER_SECONDS = 0.2
+# A holder that has waited for longer describes itself again, so that its age does not include the wait.
+NOTABLE_WAIT_SECONDS = 1.0
 
-log = logging.getLogger("bellwether")
+TAKEN_AWAY = "its lease has ended, or somebody has released it"
+
+
+def holder(label: str | None) -> Json:
+    """The description of this process that operators see."""
+    if label and len(label.encode()) > MAX_LABEL_BYTES:
+        raise ValueError(f"a label has at most {MAX_LABEL_BYTES} bytes")
+    return {"host": socket.gethostname(), "pid": os.getpid(), "label": label, "since": int(time.time())}
 
 
 class Place:
@@ -50,10 +69,15 @@ class Place:
         # Counted from each request, because nobody knows when the cluster has acted on it.
         self._ends_at = granted_at + ttl
         self._loss: str | None = None
-        self.keeper: Task | None = None
+        self._process = os.getpid()
+        self._is_abandoned = False
+        self.on_lost: list[Callable[[], object]] = []
+        self.tasks: list[Task] = []
 
     def loss(self) -> str | None:
         """The reason why the lock may be lost. It follows from the clock, so a stuck renewal cannot hide it."""
+        if os.getpid() != self._process:
+            return "it belongs to the process before the fork"
         if self._loss is None and now() >= self._ends_at - self._ttl / 5:
             self._loss = "its lease was not renewed in time"
         return self._loss
@@ -62,7 +86,11 @@ class Place:
         self._loss = self.loss() or why
 
     def time_left(self) -> float:
-        return max(self._ends_at - now(), 0)
+        return max(self._ends_at - now(), 0) if os.getpid() == self._process else 0
+
+    def _take_away(self) -> None:
+        self.lose(TAKEN_AWAY)
+        self._ends_at = now()
 
     def check(self) -> None:
         if why := self.loss():
@@ -85,15 +113,53 @@ class Place:
                 yield from self.session.call(Call("PUT", path, params, effect="harmless"), self._ttl / 3)
             except RefusedError as error:
                 if error.code in ("not-held", "lease-not-found"):
-                    self._ends_at = now()
-                    self._loss = self._loss or "its lease has ended, or somebody has released it"
+                    self._take_away()
                 log.warning("cannot renew %s: %s", self.key, error)
-            except UnavailableError as error:
+            except Exception as error:  # noqa: BLE001 - whatever it is, the next attempt may succeed
                 log.warning("cannot renew %s: %s", self.key, error)
             else:
                 # A loss is final, even if this late renewal has saved the lease.
                 if not self.loss():
                     self._ends_at = asked_at + self._ttl
+
+    def watch_key(self, description: Json | None) -> Steps[None]:
+        yield Sleep(WATCH_AFTER_SECONDS)
+        if description:
+            body = to_json(description | {"since": int(time.time())})
+            # If this fails, the holder only looks older than it is.
+            with suppress(Error):
+                yield from self.session.call(Call("PUT", self._path, {"lease": self.lease}, body, effect="harmless"))
+
+        cursor = None
+        while not self.loss():
+            try:
+                if cursor is None:
+                    cursor = yield from self._look()
+                elif any(change.deleted for change in (yield from cursor.poll())):
+                    self._take_away()
+            except Exception:  # noqa: BLE001 - the renewals report what keeps this client from the cluster
+                cursor = None
+                yield Sleep(RETRY_SECONDS)
+
+    def _look(self, timeout: float | None = None) -> Steps[Cursor]:
+        """Checks that the key is still this holder's. Returns a watch from then on."""
+        call = Call("POST", "/v1/txn", body=to_json({"if": [self.guard().fields]}), effect="harmless")
+        reply = parse((yield from self.session.call(call, timeout)))
+        if not reply["succeeded"]:
+            self._take_away()
+        return Cursor(self.session, {"key": self.key}, reply["revision"])
+
+    def report_loss(self) -> Steps[None]:
+        yield from wait_lost(self)
+        self._call_back()
+
+    def _call_back(self) -> None:
+        callbacks, self.on_lost = self.on_lost, []
+        for callback in callbacks:
+            try:
+                callback()
+            except Exception:  # noqa: BLE001 - it is logged
+                log.exception("on_lost of %s failed", self.key)
 
     def line_up(self, value: object) -> Steps[Cursor | None]:
         """Joins the queue unless this place is in it. Returns a watch of the place before it, if there is one."""
@@ -111,21 +177,31 @@ class Place:
         self.token = created[self.key]
         return None
 
+    def abandon(self) -> Steps[None]:
+        """Gives the place up because the client is being closed. The holder's block may still be running."""
+        self.lose("its client was closed")
+        self._ends_at, self._is_abandoned = now(), True
+        self._call_back()
+        yield from revoke(self.session, self.lease, self.key, is_urgent=True)
+
     def leave(self) -> Steps[str | None]:
         """Revokes the lease. Returns the reason if the lock may have been lost before."""
+        if os.getpid() != self._process:
+            return self.loss()
+        self.on_lost = []
+        for task in self.tasks:
+            task.cancel()
+        if self.token and not self.loss():
+            # The watch may not have delivered a deletion yet.
+            with suppress(Error):
+                yield from self._look(min(self.session.timeout, URGENT_SECONDS))
+
         loss = self.loss()
         self.lose("it was released")
         self._ends_at = now()
-        if self.keeper:
-            self.keeper.cancel()
-
-        try:
-            yield from self.session.call(Call("DELETE", f"/v1/leases/{self.lease}", effect="once"))
-        except Error as error:
-            if error.code == "lease-not-found":
-                return loss or "its lease has ended"
-            log.warning("%s stays until its lease ends: %s", self.key, error)
-        return loss
+        if self._is_abandoned or (yield from revoke(self.session, self.lease, self.key)):
+            return loss
+        return loss or "its lease has ended"
 
 
 class Contender:
@@ -134,16 +210,28 @@ class Contender:
     def __init__(self, session: Session, kind: str, name: str, value: object, ttl: float, wait: float | None) -> None:
         if "/" in name or not 0 < len(name.encode()) <= MAX_NAME_BYTES:
             raise ValueError(f"a name has 1 to {MAX_NAME_BYTES} bytes and no slash, unlike {name!r}")
-        if not MIN_TTL <= ttl < math.inf:
-            raise ValueError(f"ttl must be at least {MIN_TTL} seconds")
+        check_ttl(ttl)
         if wait is not None and not wait >= 0:
             raise ValueError("wait must not be negative")
         self._session, self._kind, self._name, self._value, self._ttl = session, kind, name, value, ttl
         self._wait = math.inf if wait is None else wait
         self._place: Place | None = None
 
-    def acquire(self) -> Steps[Place]:
+    def acquire(self, on_lost: list[Callable[[], object]]) -> Steps[Place]:
         """The caller must run `release` however this ends."""
+        if any(map(inspect.iscoroutinefunction, on_lost)):
+            raise TypeError("on_lost must not be async; let it start a task")
+        began = now()
+        place = yield from self._wait_for_turn()
+        has_waited = self._kind == "locks" and now() - began > NOTABLE_WAIT_SECONDS
+        description = self._value if has_waited and isinstance(self._value, dict) else None
+        place.tasks.append((yield Job(lambda: place.watch_key(description))))
+        if on_lost:
+            place.on_lost = on_lost
+            place.tasks.append((yield Job(place.report_loss)))
+        return place
+
+    def _wait_for_turn(self) -> Steps[Place]:
         deadline, is_waiting = now() + self._wait, False
         while True:
             try:
@@ -174,10 +262,9 @@ class Contender:
 
     def _new_place(self) -> Steps[Place]:
         asked_at = now()
-        call = Call("POST", "/v1/leases", {"ttl": f"{math.ceil(self._ttl)}s"}, effect="once")
-        lease = (yield from self._session.call(call)).json()
-        place = self._place = Place(self._session, self._kind, self._name, lease["lease"], lease["ttl"], asked_at)
-        place.keeper = yield Start(place.keep())
+        lease, ttl = yield from grant(self._session, self._ttl)
+        place = self._place = Place(self._session, self._kind, self._name, lease, ttl, asked_at)
+        place.tasks.append((yield Job(place.keep, on_close=place.abandon)))
         return place
 
     def release(self) -> Steps[LockLostError | None]:

@@ -20,7 +20,7 @@ import httpx
 
 from . import _errors
 from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
-from ._settings import Settings
+from ._settings import Login, Settings
 from ._steps import Sleep, Steps, now
 from ._values import Json, to_json
 
@@ -86,6 +86,9 @@ class Session:
         self._found_at = 0.0
         # `None` before the login, and empty if the cluster needs none.
         self._token: str | None = None
+        # Until then, another call is logging in. Unlike a lock, a time is safe across a fork and a cancellation.
+        self._login_ends_at = 0.0
+        self._refusal: AuthError | None = None
 
     def call(self, call: Call, timeout: float | None = None) -> Steps[httpx.Response]:
         timeout = self.timeout if timeout is None else timeout
@@ -194,8 +197,7 @@ class Session:
         while True:
             token, is_fresh = self._token, False
             if self._login and token is None:
-                token = self._token = yield from _log_in(node, self._login, max(limit, STATUS_SECONDS))
-                is_fresh = True
+                token, is_fresh = (yield from self._get_token(node, self._login, max(limit, STATUS_SECONDS))), True
             if token:
                 headers["Authorization"] = f"Bearer {token}"
             response = yield from _send(
@@ -203,8 +205,9 @@ class Session:
             )
             if response.status_code != 401 or not self._login or is_fresh:
                 break
-            # The token has expired, or authentication was turned on.
-            self._token = None
+            # The token has expired, or authentication was turned on. Another call may have a new one by now.
+            if self._token == token:
+                self._token = None
 
         if not response.is_success:
             failure = _failure(node, response)
@@ -217,6 +220,29 @@ class Session:
             self._node = None
         return response
 
+    def _get_token(self, node: str, login: Login, limit: float) -> Steps[str]:
+        """Logs in once for all calls that need a token at the same time."""
+        deadline, earlier = now() + limit, self._refusal
+        while (token := self._token) is None and now() < self._login_ends_at:
+            if now() > deadline:
+                raise UnavailableError("the login has not been answered")
+            yield Sleep(FIRST_PAUSE)
+        if token is not None:
+            return token
+        if self._refusal is not earlier:
+            raise AuthError(str(self._refusal))
+
+        self._login_ends_at = now() + limit
+        try:
+            token = self._token = yield from _log_in(node, login.fields(), limit)
+            return token
+        except AuthError as error:
+            # Each waiting call would try the same password, and count as a guess.
+            self._refusal = error
+            raise
+        finally:
+            self._login_ends_at = 0.0
+
 
 def _send(
     node: str, method: str, target: str, limit: float, body: bytes = b"", headers: Mapping[str, str] | None = None
@@ -227,6 +253,8 @@ def _send(
     if isinstance(result, httpx.Response):
         return result
     why = f"{node}: {str(result) or type(result).__name__}"
+    if "mismatch, certificate is not valid for" in why:
+        why += "; the node's certificate must list this host in subjectAltName, as those of `bellwether certs` do"
     raise UnavailableError(why) if isinstance(result, NOT_SENT) else _NoAnswerError(why)
 
 

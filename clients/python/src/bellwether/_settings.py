@@ -1,19 +1,19 @@
-"""The settings of a client: its arguments, or else the variables that the command line reads, too."""
+"""The settings of a client: its arguments, or else the variables and the context that the command line reads, too."""
 
 import os
 import ssl
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import TypedDict
 
 import httpx
 
-# The nodes of `bellwether up`.
-DEFAULT_ENDPOINTS = "127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003"
-DEFAULT_PORT = 4000
+from . import _contexts
+from ._tls import File, ReloadingContext
 
-File = str | os.PathLike[str]
+DEFAULT_PORT = 4000
 
 
 class HttpOptions(TypedDict):
@@ -22,17 +22,32 @@ class HttpOptions(TypedDict):
     trust_env: bool
 
 
+@dataclass
+class Login:
+    user: str
+    password: str = field(repr=False)
+    file: Path | None = None
+
+    def fields(self) -> dict[str, str]:
+        """Reads the file again, because the password may have been rotated."""
+        with suppress(OSError, ValueError):
+            if self.file and self.file.is_file():
+                self.password = _read_password(self.file)
+        return {"name": self.user, "password": self.password}
+
+
 @dataclass(frozen=True)
 class Settings:
     endpoints: list[str]
     timeout: float
-    login: dict[str, Any] | None = field(repr=False)
+    login: Login | None
     http: HttpOptions
 
 
 def resolve(
     endpoints: str | Iterable[str] | None,
     timeout: float,
+    context: str | None,
     user: str | None,
     password: str | None,
     cacert: File | None,
@@ -42,28 +57,43 @@ def resolve(
     if not 0 < timeout < float("inf"):
         raise ValueError("timeout must be a positive number of seconds")
 
-    cacert, cert, key = cacert or _variable("CACERT"), cert or _variable("CERT"), key or _variable("KEY")
-    tls = ssl.create_default_context(cafile=cacert)
-    if cert:
-        tls.load_cert_chain(cert, key)
+    # The login of a context is only for its own nodes, unless the user names the context.
+    if endpoints is None:
+        endpoints, context = (None, context) if context else (_variable("ENDPOINT"), _variable("CONTEXT"))
+    found = _contexts.find(context) if context or endpoints is None else {}
+
+    cacert = cacert or _variable("CACERT") or found.get("cacert")
+    cert = cert or _variable("CERT") or found.get("cert")
+    key = key or _variable("KEY") or found.get("key")
+    tls = ReloadingContext(cacert, cert, key)
 
     if endpoints is None:
-        endpoints = _variable("ENDPOINT") or DEFAULT_ENDPOINTS
+        endpoints = found.get("endpoints") or _contexts.nodes_of_up()
     names = endpoints.replace(",", " ").split() if isinstance(endpoints, str) else endpoints
     urls = [_url(name, "https" if cacert or cert else "http") for name in names]
     if not urls:
         raise ValueError("no endpoint given; name a node, such as localhost:4001")
 
-    user, password_file = user or _variable("USER"), _variable("PASSWORD_FILE")
-    if user and password is None and password_file:
-        password = Path(password_file).read_text(encoding="utf-8-sig").rstrip("\r\n")
-    if (user is None) != (password is None):
-        raise ValueError("a login needs both user and password (or BELLWETHER_PASSWORD_FILE)")
-    login = {"name": user, "password": password} if user else None
+    user = user or _variable("USER") or found.get("user")
+    login = _login(user, password, _variable("PASSWORD_FILE") or found.get("password_file"))
 
     # The renewal of a lock must never wait for a connection, and a proxy for the internet is not for the cluster.
     http = HttpOptions(verify=tls, limits=httpx.Limits(max_connections=None), trust_env=False)
     return Settings(list(dict.fromkeys(urls)), timeout, login, http)
+
+
+def _login(user: str | None, password: str | None, file: File | None) -> Login | None:
+    if user and password is not None:
+        return Login(user, password)
+    if user and file:
+        return Login(user, _read_password(Path(file)), Path(file).absolute())
+    if user or password is not None:
+        raise ValueError("a login needs both user and password (or BELLWETHER_PASSWORD_FILE)")
+    return None
+
+
+def _read_password(file: Path) -> str:
+    return file.read_text(encoding="utf-8-sig").rstrip("\r\n")
 
 
 def _variable(name: str) -> str | None:

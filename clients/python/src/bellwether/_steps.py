@@ -1,15 +1,16 @@
 """The steps that an operation asks its client to carry out. No other module of the shared logic does any I/O."""
 
+import inspect
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar, get_args
 
 import httpx
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator["httpx.Request | Sleep | Start", Any, T]
-"""A request results in its response, or in the `httpx.RequestError` that prevented one."""
+Steps: TypeAlias = Generator["httpx.Request | Sleep | Job", Any, T]
+"""A request results in its response, or in the exception that prevented one."""
 
 
 @dataclass(frozen=True)
@@ -18,14 +19,50 @@ class Sleep:
 
 
 @dataclass(frozen=True)
-class Start:
+class Job:
     """Runs other steps in the background, and results in their `Task`."""
 
-    steps: Steps[None]
+    steps: Callable[[], Steps[None]]
+    """Called again if the thread or the event loop of the steps is gone."""
+    on_close: Callable[[], Steps[object]] | None = None
+    """Runs if the client is closed before the job has ended."""
+    is_inherited: bool = False
+    """Whether the job goes on in the child after a fork, too."""
 
 
 class Task(Protocol):
-    def cancel(self) -> object: ...
+    def cancel(self) -> None: ...
+
+    def resume(self) -> bool:
+        """Starts the job again if a fork has left it behind. Returns False if it was cancelled."""
+
+
+def until(is_over: Callable[[], bool], steps: Steps[None]) -> Steps[None]:
+    """Carries out the steps, but none after `is_over` holds."""
+    result = None
+    while not is_over():
+        try:
+            step = steps.send(result)
+        except StopIteration:
+            return
+        result = yield step
+    steps.close()
+
+
+def describe(method: Callable[..., object], operation: Callable[..., object], name: str | None) -> None:
+    """Gives a client's method the documentation of its operation, with the signature that callers see."""
+    signature = inspect.signature(operation)
+    _, *parameters = signature.parameters.values()
+    result = get_args(signature.return_annotation)[-1]
+    own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    signature = signature.replace(
+        parameters=[own, *parameters], return_annotation=None if result is type(None) else result
+    )
+
+    method.__name__ = method.__qualname__ = name or operation.__name__
+    method.__doc__ = operation.__doc__
+    method.__annotations__ = {it.name: it.annotation for it in parameters} | {"return": signature.return_annotation}
+    vars(method)["__signature__"] = signature
 
 
 def now() -> float:

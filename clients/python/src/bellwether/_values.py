@@ -123,8 +123,10 @@ class Op:
         return Op({"get": key})
 
     @staticmethod
-    def put(key: str, value: object) -> Op:
-        return Op({"put": key, **to_fields(value)})
+    def put(key: str, value: object, *, ttl: float | None = None) -> Op:
+        """With `ttl`, the key is deleted after that many seconds. Keys with the same one go together."""
+        life = {} if ttl is None else {"ttl": f"{ttl * 1000:.0f}ms"}
+        return Op({"put": key, **to_fields(value), **life})
 
     @staticmethod
     def delete(key: str) -> Op:

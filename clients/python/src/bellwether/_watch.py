@@ -1,26 +1,22 @@
-"""Watches, and the view that a watch keeps current.
+"""Watches: the changes of some keys, and the leaders of an election.
 
 A watch asks for the changes after the last revision that it has seen, so any node can continue it without a gap. The
 question is linearizable, so a node that is cut off refuses it instead of reporting that nothing has happened.
 """
 
-import inspect
-import logging
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import Any
+from typing import Generic
 
-from ._errors import CompactedError, Error, UnavailableError
-from ._keys import PAGE_ROWS, list_in_cluster
+from ._errors import ClosedError, CompactedError, Error, UnavailableError
+from ._freshness import Freshness
+from ._keys import PAGE_ROWS, leader
 from ._session import CLUSTER, Call, Session, parse
-from ._steps import Sleep, Start, Steps, Task
-from ._values import Change, Json, key_of, value_of
+from ._steps import Steps, T, until
+from ._values import Change, Json, Leader, key_of, value_of
 
 # A node holds a question back for this time if nothing changes, so a paused node is noticed soon after it.
-POLL_SECONDS = 5.0
-RETRY_SECONDS = 1.0
-
-log = logging.getLogger("bellwether")
+POLL_SECONDS = 2.5
 
 
 class Cursor:
@@ -28,127 +24,126 @@ class Cursor:
 
     def __init__(self, session: Session, keys: Json, revision: int, cluster: str | None = None) -> None:
         self._session, self._keys, self.revision, self._cluster = session, keys, revision, cluster
-        self._unread: deque[Change] = deque()
 
-    def poll(self, wait: float = POLL_SECONDS) -> Steps[list[Change]]:
+    def poll(self, wait: float = POLL_SECONDS, timeout: float | None = None) -> Steps[list[Change]]:
         """Returns the next whole revisions, or nothing after `wait`."""
         params = {**self._keys, "since": self.revision, "limit": PAGE_ROWS, "consistency": "linearizable"}
         headers = {CLUSTER: self._cluster} if self._cluster else {}
-        response = yield from self._session.call(Call("GET", "/v1/changes", params, headers=headers, wait=wait))
+        call = Call("GET", "/v1/changes", params, headers=headers, wait=wait)
+        response = yield from self._session.call(call, timeout)
 
         page = parse(response)
-        assert page["next"] >= self.revision, "a watch never goes back"
-        self.revision, self._cluster = page["next"], response.headers[CLUSTER]
-        return [Change(key_of(it), value_of(it), it["type"] == "delete", it["revision"]) for it in page["changes"]]
-
-    def next(self) -> Steps[Change]:
-        """Waits for a change, also through an outage. An interruption loses none."""
-        while not self._unread:
-            try:
-                self._unread.extend((yield from self.poll()))
-            except UnavailableError as error:
-                log.warning("the watch is waiting for the cluster: %s", error)
-        return self._unread.popleft()
+        _require_reached(page["revision"], self.revision)
+        changes = [Change(key_of(it), value_of(it), it["type"] == "delete", it["revision"]) for it in page["changes"]]
+        # Nodes before version 0.4 do not name their cluster.
+        self.revision, self._cluster = page["next"], response.headers.get(CLUSTER, self._cluster)
+        return changes
 
 
-def begin(session: Session, prefix: str, after: int | None) -> Steps[Cursor]:
+def begin(session: Session, prefix: str, after: int | None = None) -> Steps[Cursor]:
     # This read shows a missing permission at once, and tells the newest revision.
     params: Json = {"prefix": prefix, "limit": 1, "keys_only": "true", "consistency": "linearizable"}
     response = yield from session.call(Call("GET", "/v1/keys", params))
     newest = parse(response)["revision"]
-    if after is not None and after > newest:
-        raise CompactedError(f"the cluster is at revision {newest}, so {after} is from another one", "other-cluster")
-    return Cursor(session, {"prefix": prefix}, newest if after is None else after, response.headers[CLUSTER])
+    after = newest if after is None else after
+    _require_reached(newest, after)
+    return Cursor(session, {"prefix": prefix}, after, response.headers.get(CLUSTER))
 
 
-class View(Mapping[str, Any]):
-    """The current values below a prefix, by their keys without it. Reading them sends no request.
+def _require_reached(newest: int, seen: int) -> None:
+    if seen > newest:
+        raise CompactedError(f"the cluster is at revision {newest}, so {seen} is from another one", "other-cluster")
 
-    During an outage, the view keeps its values, and `error` says why they may be out of date.
-    """
 
-    def __init__(self, session: Session, prefix: str, on_change: "Callable[[View], object] | None") -> None:
-        self._session, self._prefix, self._on_change = session, prefix, on_change
-        # Replaced, never changed, so that no reader sees half of a transaction.
-        self._values: dict[str, Any] = {}
-        self._task: Task | None = None
-        self.revision = 0
-        self.error: Error | None = None
+class Feed(ABC, Generic[T]):
+    """Items that follow from a cursor, one at a time."""
 
-    def __getitem__(self, key: str) -> Any:
-        return self._values[key]
+    def __init__(self, cursor: Cursor, subject: str) -> None:
+        self._cursor = cursor
+        self._unread: deque[T] = deque()
+        self.freshness = Freshness(subject)
+        self.freshness.pause()
+        self.is_closed = False
 
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
+    @abstractmethod
+    def _poll(self, wait: float) -> Steps[list[T]]: ...
 
-    def __len__(self) -> int:
-        return len(self._values)
+    def revision(self) -> int:
+        return self._cursor.revision
 
-    def __repr__(self) -> str:
-        return f"View({self._values!r})"
+    def next(self) -> Steps[T]:
+        """Waits for an item, also through an outage. An interruption loses none."""
+        self.freshness.confirm()
+        try:
+            yield from until(lambda: self.is_closed, self._fill())
+        finally:
+            self.freshness.pause()
+        if self.is_closed:
+            raise ClosedError("the watch is closed")
+        return self._unread.popleft()
 
-    def items(self) -> ItemsView[str, Any]:
-        return self._values.items()
+    def _fill(self) -> Steps[None]:
+        while not self._unread:
+            try:
+                self._unread.extend((yield from self._poll(0 if self.freshness.error else POLL_SECONDS)))
+                self.freshness.confirm()
+            except UnavailableError as error:
+                self.freshness.fail(error)
 
-    def values(self) -> ValuesView[Any]:
-        return self._values.values()
 
-    def snapshot(self) -> dict[str, Any]:
-        """All values as of one revision, for settings that belong together."""
-        return dict(self._values)
+class Changes(Feed[Change]):
+    def _poll(self, wait: float) -> Steps[list[Change]]:
+        return self._cursor.poll(wait)
+
+    def revision(self) -> int:
+        return self._unread[0].revision - 1 if self._unread else self._cursor.revision
+
+
+class Leaders(Feed[Leader | None]):
+    def __init__(self, session: Session, name: str, cursor: Cursor) -> None:
+        super().__init__(cursor, f"the observer of {name!r}")
+        self._session, self._name = session, name
+        self._last: list[Leader | None] = []
+        # Whether the contenders may have changed since the leader was read.
+        self._is_due = True
+
+    def _poll(self, wait: float) -> Steps[list[Leader | None]]:
+        if not self._is_due:
+            try:
+                self._is_due = bool((yield from self._cursor.poll(wait)))
+            except CompactedError:
+                self._cursor, self._is_due = (yield from begin(self._session, f"elections/{self._name}/")), True
+            return []
+
+        found = [(yield from leader(self._session, self._name))]
+        last, self._last, self._is_due = self._last, found, False
+        return [] if found == last else found
+
+
+def changes(session: Session, prefix: str, after: int | None) -> Steps[Changes]:
+    return Changes((yield from begin(session, prefix, after)), f"the watch of {prefix!r}")
+
+
+def leaders(session: Session, name: str) -> Steps[Leaders]:
+    return Leaders(session, name, (yield from begin(session, f"elections/{name}/")))
+
+
+class WatchState(Generic[T]):
+    """The part of a watch that sends no request."""
+
+    def __init__(self, feed: Feed[T]) -> None:
+        self._feed = feed
+
+    @property
+    def revision(self) -> int:
+        """Save this to go on later with `after=`. Unlike that of a change, it skips no part of a transaction."""
+        return self._feed.revision()
+
+    @property
+    def error(self) -> Error | None:
+        """While somebody waits for the next item: the reason why it may be late."""
+        return self._feed.freshness.error
 
     def close(self) -> None:
-        """Stops following the cluster. Closing the client does so, too."""
-        if self._task:
-            self._task.cancel()
-
-    def _load(self) -> Steps[Cursor]:
-        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=False)
-        self._values = {key.removeprefix(self._prefix): value for key, value in listing.items()}
-        self.revision = listing.revision
-        return Cursor(self._session, {"prefix": self._prefix}, listing.revision, cluster)
-
-    def _apply(self, changes: list[Change]) -> None:
-        values = self.snapshot()
-        for change in changes:
-            if change.deleted:
-                values.pop(change.key.removeprefix(self._prefix), None)
-            else:
-                values[change.key.removeprefix(self._prefix)] = change.value
-        self._values, self.revision = values, changes[-1].revision
-
-    def _follow(self, cursor: Cursor | None) -> Steps[None]:
-        while True:
-            before = self._values
-            try:
-                if cursor is None:
-                    cursor = yield from self._load()
-                elif changes := (yield from cursor.poll(0 if self.error else POLL_SECONDS)):
-                    self._apply(changes)
-                self.error = None
-            except CompactedError:
-                cursor = None
-            except Error as error:
-                if self.error is None:
-                    log.warning("the view of %r may be out of date: %s", self._prefix, error)
-                self.error = error
-                if not isinstance(error, UnavailableError):
-                    # The same changes would fail again, even after their key was repaired.
-                    cursor = None
-                yield Sleep(RETRY_SECONDS)
-
-            if self._on_change and self._values is not before:
-                try:
-                    self._on_change(self)
-                except Exception:
-                    log.exception("on_change of the view of %r failed", self._prefix)
-
-
-def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:
-    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each update."""
-    if inspect.iscoroutinefunction(on_change):
-        raise TypeError("on_change must not be async; let it start a task")
-    result = View(session, prefix, on_change)
-    cursor = yield from result._load()
-    result._task = yield Start(result._follow(cursor))
-    return result
+        """Ends the iteration. A thread or task that is waiting notices this within a few seconds."""
+        self._feed.is_closed = True

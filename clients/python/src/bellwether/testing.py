@@ -8,11 +8,14 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
-from typing import Self
+from typing import TYPE_CHECKING
 
 import pytest
 
 from ._blocking import Client
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 
 class Cluster:
@@ -24,8 +27,9 @@ class Cluster:
             raise FileNotFoundError("the program bellwether is not on the PATH; set BELLWETHER to its path")
         self._program = program
 
-        # `cat` ends with its input, and the cluster with `cat`, even if this process is killed.
-        command = [program, "up", "--temporary", "--output=json", "--run=exec cat", *flags]
+        self._owner = os.getpid()
+        # The command ends with a line or with its input, and the cluster with it, even if this process is killed.
+        command = [program, "up", "--temporary", "--output=json", "--run=read -r line || true", *flags]
         self._up = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._up.stdout is not None
         if not (line := self._up.stdout.readline()):
@@ -37,14 +41,16 @@ class Cluster:
         self.env: dict[str, str] = ready["env"]
         """The variables with which clients and the command line find this cluster."""
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
-        self._up.communicate()
+        if os.getpid() == self._owner and self._up.returncode is None:
+            # A forked child may keep the pipe open, so its end would not be enough.
+            self._up.communicate(b"\n")
 
     def cli(self, *words: str) -> str:
         """Runs a command of `bellwether`, such as `cli("node", "kill", "node-1")`, and returns its output."""

@@ -5,11 +5,13 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::lock_holder::Holder;
 use crate::reply::error::ApiResult;
 use crate::reply::lease::LeaseId;
 use crate::reply::value::{excerpt, show_key};
 use crate::request::Request;
 use bellwether_base::types::Revision;
+use bellwether_node::session::Session;
 use bellwether_node::session::ops::{KeyRange, KeyValue, RangeQuery};
 
 const PREFIX: &[u8] = b"locks/";
@@ -41,6 +43,8 @@ struct Contender {
     fencing_token: Revision,
     /// The beginning of the value of its key.
     value: String,
+    #[serde(flatten)]
+    holder: Holder,
 }
 
 impl ListedLock {
@@ -56,11 +60,12 @@ impl ListedLock {
 }
 
 /// The name of the lock, and the contender. `None` for any other key below the prefix.
-fn contender_of(kv: &KeyValue) -> Option<(String, Contender)> {
+fn contender_of(session: &Session, kv: &KeyValue) -> Option<(String, Contender)> {
     let rest = kv.key.strip_prefix(PREFIX)?;
     let name = show_key(&rest[..rest.iter().rposition(|byte| *byte == b'/')?]).0.into_owned();
     let lease = LeaseId::of_key(kv)?;
-    Some((name, Contender { lease, fencing_token: kv.create_revision, value: excerpt(&kv.value) }))
+    let holder = Holder::of(session, kv);
+    Some((name, Contender { lease, fencing_token: kv.create_revision, value: excerpt(&kv.value), holder }))
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
@@ -73,7 +78,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let (mut locks, mut more) = (Vec::<ListedLock>::new(), false);
     loop {
         let step = read.step(|kv| {
-            let Some((name, contender)) = contender_of(&kv) else { return };
+            let Some((name, contender)) = contender_of(request.session, &kv) else { return };
             let is_full = locks.len() == limit;
             match locks.last_mut().filter(|last| last.name == name) {
                 Some(lock) => lock.add(contender),

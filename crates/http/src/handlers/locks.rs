@@ -7,11 +7,13 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::lock_holder::{Holder, description_in};
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::request::Request;
 use crate::request::params::WAIT;
 use crate::request::write::{Done, Write, Writer};
+use bellwether_api::RequestBody;
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Deleted;
@@ -29,6 +31,8 @@ pub struct LockReply {
     fencing_token: Option<Revision>,
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
+    #[serde(flatten)]
+    holder: Holder,
     /// The number of clients that wait for the lock.
     waiting: usize,
     revision: Revision,
@@ -41,13 +45,16 @@ pub struct GivenUpReply<'a> {
     revision: Revision,
 }
 
-pub async fn acquire(request: &Request<'_>) -> ApiResult {
+pub async fn acquire(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let _place = request.shared.long_calls.enter()?;
-    contend(request, &Name::of(request, KIND)?, Bytes::new()).await
+    let name = Name::of(request, KIND)?;
+    contend(request, &name, description_in(request, body).await.unwrap_or_default()).await
 }
 
-pub async fn renew(request: &Request<'_>) -> ApiResult {
-    keep(request, &Name::of(request, KIND)?, None).await
+/// With a body, the holder also describes itself anew.
+pub async fn renew(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+    let name = Name::of(request, KIND)?;
+    keep(request, &name, description_in(request, body).await).await
 }
 
 pub async fn release(request: &Request<'_>) -> ApiResult {
@@ -61,6 +68,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         held: holder.is_some(),
         fencing_token: holder.map(|holder| holder.create_revision),
         lease: holder.and_then(LeaseId::of_key),
+        holder: holder.map(|place| Holder::of(request.session, place)).unwrap_or_default(),
         waiting: found.count.saturating_sub(1),
         revision: found.revision,
     };

@@ -8,6 +8,7 @@ use super::params::{LEASE, LIMIT, Param, TTL, Takes};
 use crate::percent;
 use crate::reply::error::ApiError;
 use crate::reply::lease::LeaseId;
+use bellwether_base::duration;
 
 /// Seconds that a lease lives if the client does not say how long, as in etcd's services for locks and
 /// elections.
@@ -35,12 +36,15 @@ enum Value<'a> {
 
 /// The parameters that a request has, each with a valid value.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Query<'a>(Vec<(&'static str, Value<'a>)>);
+pub struct Query<'a> {
+    values: Vec<(&'static str, Value<'a>)>,
+    warning: Option<String>,
+}
 
 /// The value of a parameter, if the request has it.
 macro_rules! value {
     ($query:expr, $param:expr, $kind:ident) => {
-        $query.0.iter().find(|(name, _)| *name == $param.name).map(|(name, value)| match value {
+        $query.values.iter().find(|(name, _)| *name == $param.name).map(|(name, value)| match value {
             Value::$kind(value) => value,
             other => unreachable!("the table gives {name} another type: {other:?}"),
         })
@@ -53,15 +57,21 @@ impl<'a> Query<'a> {
         let mut parsed = Self::default();
         for (name, value) in pairs(query) {
             let param = known.iter().find(|param| param.name == name).ok_or_else(|| unknown(name, known))?;
-            if parsed.0.iter().any(|(seen, _)| *seen == name) {
+            if parsed.values.iter().any(|(seen, _)| *seen == name) {
                 return Err(ApiError::invalid(format!("the parameter {name} must appear only once")));
             }
 
             let value = percent::decode(value, true)
                 .map_err(|why| ApiError::invalid(format!("the parameter {name}: {why}")))?;
-            parsed.0.push((param.name, Value::parse(param, value)?));
+            parsed.warning = parsed.warning.take().or_else(|| warning_about(param, &value));
+            parsed.values.push((param.name, Value::parse(param, value)?));
         }
         Ok(parsed)
+    }
+
+    /// Says that a valid value probably means something else than the client thinks.
+    pub fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
     }
 
     pub fn text(&self, param: Param) -> Option<&str> {
@@ -167,32 +177,59 @@ fn boolean(param: &Param, value: &str) -> Result<bool, ApiError> {
     }
 }
 
-/// Accepts `500ms`, `2s`, or a plain number of milliseconds.
+/// Accepts a duration such as `500ms` or `1h30m`, or a plain number of milliseconds.
 fn time(param: &Param, value: &str) -> Result<Duration, ApiError> {
     let (least, most) = param.takes.bounds();
-    let (number, unit_ms) = match value.strip_suffix("ms") {
-        Some(number) => (number, 1),
-        None => value.strip_suffix('s').map_or((value, 1), |number| (number, 1000)),
-    };
-    let millis = digits(number).and_then(|count| count.checked_mul(unit_ms));
-    let allowed = millis.filter(|millis| (least..=most).contains(millis));
-    allowed.map(Duration::from_millis).ok_or_else(|| {
+    let time = digits(value).map(Duration::from_millis).or_else(|| duration::parse_unambiguous(value));
+    let allowed = Duration::from_millis(least)..=Duration::from_millis(most);
+    time.filter(|time| allowed.contains(time)).ok_or_else(|| {
         let shown =
             |ms: u64| if ms.is_multiple_of(1000) { format!("{}s", ms / 1000) } else { format!("{ms}ms") };
         let (name, least, most) = (param.name, shown(least), shown(most));
-        ApiError::invalid(format!(
+        let error = ApiError::invalid(format!(
             "{name} must be {least} to {most}, such as 2500ms, 30s or 2500 (milliseconds)"
-        ))
+        ));
+        match warning_about(param, value) {
+            Some(warning) => error.with_hint(warning),
+            None => error,
+        }
     })
 }
 
-/// Leases live for whole seconds, so a part of a second counts as a whole one.
+/// A bare number is milliseconds. Returns a warning if it looks like seconds.
+fn warning_about(param: &Param, value: &str) -> Option<String> {
+    let number = digits(value).filter(|number| *number > 0)?;
+    let looks_like_seconds = match param.takes {
+        // A lease lives for whole seconds, and 3600 or 86400 are hours in seconds.
+        Takes::TimeToLive | Takes::TimeToLiveOrKeep => {
+            !number.is_multiple_of(1000) || number.is_multiple_of(3600)
+        }
+        Takes::Time(_, most_ms) => number <= most_ms / 1000,
+        _ => false,
+    };
+    let name = param.name;
+    looks_like_seconds
+        .then(|| format!("{name}={number} means {number} milliseconds; for seconds, write {name}={number}s"))
+}
+
+/// Parses the time to live in a transaction, in seconds.
+pub fn seconds_to_live(value: &str) -> Result<i64, ApiError> {
+    if digits(value).is_some() {
+        return Err(ApiError::invalid(format!("ttl needs a unit, as in \"{value}s\"")));
+    }
+    time(&TTL, value).map(whole_seconds)
+}
+
 fn time_to_live(param: &Param, value: &str) -> Result<TimeToLive, ApiError> {
     if param.takes == Takes::TimeToLiveOrKeep && value == "keep" {
         return Ok(TimeToLive::Keep);
     }
-    let seconds = time(param, value)?.as_millis().div_ceil(1000);
-    Ok(TimeToLive::Seconds(i64::try_from(seconds).unwrap_or(i64::MAX)))
+    time(param, value).map(whole_seconds).map(TimeToLive::Seconds)
+}
+
+/// Leases live for whole seconds, so a part of a second counts as a whole one.
+fn whole_seconds(time: Duration) -> i64 {
+    i64::try_from(time.as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -233,6 +270,23 @@ mod tests {
         assert_eq!(ok("ttl=keep").ttl(), Some(TimeToLive::Keep));
         assert_eq!(ok("ttl=2001ms").ttl(), Some(TimeToLive::Seconds(3)));
         assert_eq!(ok("lease=32695410dcc0ca06").lease(), Some(LeaseId(0x3269_5410_dcc0_ca06)));
+    }
+
+    #[test]
+    fn a_bare_number_that_looks_like_seconds_gets_a_warning() {
+        assert_eq!(ok("ttl=1h").ttl(), Some(TimeToLive::Seconds(3600)));
+        assert_eq!(ok("ttl=3600").ttl(), Some(TimeToLive::Seconds(4)));
+        for suspect in ["ttl=3600", "ttl=86400", "ttl=604800", "timeout=5"] {
+            assert!(
+                ok(suspect).warning().is_some_and(|it| it.ends_with(&format!("{suspect}s"))),
+                "{suspect}"
+            );
+        }
+        for plain in ["ttl=30000", "ttl=3600s", "timeout=500", "limit=5"] {
+            assert_eq!(ok(plain).warning(), None, "{plain}");
+        }
+        let refused = Query::parse(Some("ttl=30"), ALL).expect_err("too short");
+        assert!(refused.hint().is_some_and(|hint| hint.ends_with("ttl=30s")));
     }
 
     /// The values that the table names must be those that are accepted.

@@ -189,6 +189,16 @@ impl WrittenSettings {
         }
     }
 
+    /// Whether [`WrittenSettings::add_environment`] refuses this variable, because it only looks like a setting.
+    pub fn is_unknown_variable(name: &OsStr, text: &OsStr) -> bool {
+        if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
+            return false;
+        }
+        let mut written = Self::default();
+        written.add_environment([(name.to_owned(), text.to_owned())]);
+        !written.problems.is_empty()
+    }
+
     /// One line about the variables that have another name now, if there are any.
     pub fn outdated(&self) -> Option<String> {
         (!self.outdated.is_empty()).then(|| self.outdated.join("; "))

@@ -45,8 +45,7 @@ pub fn seconds(text: &str) -> Result<u64, String> {
 
 fn time(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
     let with_unit = || {
-        // `5M` would be five months, and is more often a mistake for five minutes.
-        let nanos = bellwether_base::duration::parse(text).filter(|_| !text.contains('M'))?.as_nanos();
+        let nanos = bellwether_base::duration::parse_unambiguous(text)?.as_nanos();
         // Rounding could turn a short time into 0, which switches many settings off.
         u64::try_from(nanos / unit.as_nanos()).ok().filter(|_| nanos.is_multiple_of(unit.as_nanos()))
     };

@@ -218,6 +218,11 @@ impl Session {
         self.store().time_of(revision)
     }
 
+    /// This node's time, in milliseconds since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.node().world.clock.now_ms()
+    }
+
     /// Returns the first keys in this node's store, without waiting for a leader. The list is empty
     /// if the node is in alarm, because its data may not even be readable, and if the caller may
     /// not read all keys.

@@ -10,7 +10,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::{LeaseGrant, LeaseRenew, LeaseRevoke, command::Op};
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, Lease};
+use bellwether_store::{Access, Lease, implicit_lease_id};
 
 use super::ops::{Done, Granted, KeyRange, Pace};
 use super::{ReadOptions, Session, WriteOptions, Written};
@@ -57,6 +57,17 @@ impl Session {
     ) -> Result<(i64, Written<Granted>)> {
         let id = id.or_else(|| self.id_by_idempotency_key()).unwrap_or_else(random_id);
         Ok((id, self.write(Op::LeaseGrant(LeaseGrant { id, ttl_s }), None, options).await?))
+    }
+
+    /// Grants a lease for the time to live of this key. It ends early once it has had the key, and has none any more.
+    pub async fn grant_implicit_lease(
+        &self,
+        key: &[u8],
+        ttl_s: i64,
+        options: WriteOptions,
+    ) -> Result<(i64, Written<Granted>)> {
+        let random = self.id_by_idempotency_key().unwrap_or_else(random_id);
+        self.grant_lease(Some(implicit_lease_id(key, random)), ttl_s, options).await
     }
 
     /// Ends the lease and deletes its keys.

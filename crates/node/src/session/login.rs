@@ -114,22 +114,31 @@ impl Logins {
         }
         let hash = users.user(name).map(|user| user.password_hash.clone()).unwrap_or_default();
         let turn = self.throttle.turn(name, from, &*self.clock).await?;
-        let comparing = self.clone().compare(turn, (name.to_owned(), password.to_owned()), hash, from);
+        let begin = || self.begin(name, users.revision(), Proof::Ours(users.token_key().to_vec()));
+
+        // A fleet has one password, which is compared once. This check comes after the wait, so that it does not let a
+        // guesser try passwords faster.
+        let digest = Credentials::Password { name, password }.digest(&self.key);
+        if self.remembered(&digest, &users).is_some_and(|known| *known.name == *name) {
+            return Ok(begin());
+        }
+
         // The comparison goes on if the caller gives up. Otherwise many clients that connect and
         // leave could have all their passwords compared at the same time.
+        let comparing = self.clone().compare(turn, (begin(), digest), (password.to_owned(), hash), from);
         let compared = tokio::spawn(comparing).await;
         if !compared.map_err(|error| Error::Failed { why: error.to_string() })?? {
             return Err(Unauthorized::AuthenticationFailed.into());
         }
-        let proof = Proof::Ours(users.token_key().to_vec());
-        Ok(self.begin(name, users.revision(), proof))
+        Ok(begin())
     }
 
+    /// Compares a password with a hash. If it fits, the login is remembered before the next client has its turn.
     async fn compare(
         self: Arc<Self>,
         turn: Turn,
-        (name, password): (String, String),
-        hash: String,
+        (login, digest): (Login, [u8; KEY_BYTES]),
+        (password, hash): (String, String),
         from: Option<IpAddr>,
     ) -> Result<bool> {
         let job = move || fits(&password, &hash);
@@ -138,9 +147,11 @@ impl Logins {
             false => self.workers.run("password", job).await,
         };
         let fits = compared.map_err(|error| Error::Failed { why: error.to_string() })?;
-        if !fits {
-            self.throttle.note(&name, from, self.clock.now_ms());
-            tracing::warn!(user = name, from = from.map(tracing::field::display), "Login failed");
+        if fits {
+            self.known.insert(digest, Arc::new(login));
+        } else {
+            self.throttle.note(&login.name, from, self.clock.now_ms());
+            tracing::warn!(user = &*login.name, from = from.map(tracing::field::display), "Login failed");
             tokio::time::sleep(turn.pause).await;
         }
         Ok(fits)
@@ -176,6 +187,15 @@ impl Session {
         let check = logins.by_password(name, password, self.address());
         let Login { name, revision, .. } = self.track_login(name, check).await?;
         logins.tokens.make(&name, revision, &logins.store.users(), logins.clock.now_ms())
+    }
+
+    /// For the token by which this session was identified, returns the one to use from now on, and the time after
+    /// which to ask again. `None` unless it is one of our own.
+    pub fn renew_token(&self, token: &str) -> Option<(String, Duration)> {
+        // While authentication is off, nobody has checked whether the token is still valid.
+        let Caller::User { .. } = self.caller() else { return None };
+        let logins = &self.node().logins;
+        logins.tokens.renew(token, &logins.store.users(), logins.clock.now_ms())
     }
 
     /// Returns a session for a token that this connection has shown within `BELIEVED_MS`.

@@ -33,8 +33,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The delay in the queue for everybody, where innocent clients wait behind the first wrong
 /// password.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The most clients that wait in one queue. Others are told to come back later.
-const MAX_WAITING: usize = 64;
+/// The most clients that wait in one queue. Others are told to come back later, which etcd's clients take as final.
+/// So there is room for a fleet that starts at once.
+const MAX_WAITING: usize = 4096;
+const MAX_WAITING_GUESSERS: usize = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The latest wrong passwords, and the queues in which clients wait for a comparison.
@@ -68,16 +70,16 @@ impl Default for LoginThrottle {
         Self {
             users: Cache::new(MAX_GUESSED),
             addresses: Cache::new(MAX_GUESSED),
-            everybody: Queue::new(FIRST_PAUSE),
-            guessed_users: Queue::new(PAUSE),
-            guessers: Queue::new(PAUSE),
+            everybody: Queue::new(FIRST_PAUSE, MAX_WAITING),
+            guessed_users: Queue::new(PAUSE, MAX_WAITING),
+            guessers: Queue::new(PAUSE, MAX_WAITING_GUESSERS),
         }
     }
 }
 
 impl Queue {
-    fn new(pause: Duration) -> Self {
-        Self { turn: Arc::new(Semaphore::new(1)), waiting: Semaphore::new(MAX_WAITING), pause }
+    fn new(pause: Duration, room: usize) -> Self {
+        Self { turn: Arc::new(Semaphore::new(1)), waiting: Semaphore::new(room), pause }
     }
 }
 

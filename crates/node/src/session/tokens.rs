@@ -4,6 +4,7 @@
 //! keyed BLAKE3 hash proves that a member made the token. The key is replicated, so every member
 //! accepts the tokens of all members, and a login writes nothing to the log. As in etcd, a token
 //! expires some time after its last use *on the member that is asked*.
+//! So clients that run for long exchange theirs for a newer one in time ([`Tokens::renew`]).
 //!
 //! With the setting `AUTH_TOKEN`, tokens are JSON Web Tokens instead.
 
@@ -96,6 +97,18 @@ impl Tokens {
         }
         let ticket = Ticket { name: name.to_owned(), revision, issued_ms: now_ms };
         sign(&ticket, users.token_key()).ok_or_else(|| Unauthorized::NotEnabled.into())
+    }
+
+    /// Returns a token of the same login that is younger than a third of its life, and the time until it no longer is.
+    /// The caller has checked that `token` is valid.
+    pub fn renew(&self, token: &str, users: &Users, now_ms: u64) -> Option<(String, Duration)> {
+        let ticket = verify(token, users.token_key()).filter(|_| self.jwt.is_none())?;
+        let (age, period) = (Duration::from_millis(now_ms.abs_diff(ticket.issued_ms)), self.ttl / 3);
+        if age < period {
+            return Some((token.to_owned(), period - age));
+        }
+        // The revision stays, so that a change of the password ends this token, too.
+        Some((sign(&Ticket { issued_ms: now_ms, ..ticket }, users.token_key())?, period))
     }
 
     /// Returns the user of a token, and the revision of the users at which it was made.

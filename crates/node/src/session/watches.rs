@@ -92,6 +92,11 @@ impl Watches {
         self.stream.revision()
     }
 
+    /// Changes to the revision of each compaction.
+    pub fn compactions(&self) -> tokio::sync::watch::Receiver<Revision> {
+        self.stream.compactions()
+    }
+
     /// Returns the next message for the client. Cancel-safe: nothing is lost if the future is
     /// dropped.
     pub async fn next(&mut self) -> Result<WatchEvent, Ended> {

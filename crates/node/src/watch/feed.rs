@@ -27,6 +27,8 @@ impl Hub {
             while sound() && self.feed_page() {
                 tokio::task::yield_now().await;
             }
+            let (_, oldest) = self.inner.store.revisions();
+            self.inner.compacted.send_if_modified(|known| std::mem::replace(known, oldest) != oldest);
             if !sound() {
                 self.end(Ended::StateDiffers);
                 while !sound() {

@@ -124,12 +124,14 @@ struct Inner {
     store: Store,
     limits: Limits,
     state: Mutex<WatchState>,
+    /// The oldest readable revision, as the feed has last seen it.
+    compacted: tokio::sync::watch::Sender<Revision>,
 }
 
 impl Hub {
     pub fn new(store: Store, metrics: Arc<Metrics>, limits: Limits) -> Self {
         let state = Mutex::new(WatchState::new(limits.clone(), metrics, store.revision()));
-        Self { inner: Arc::new(Inner { store, limits, state }) }
+        Self { inner: Arc::new(Inner { store, limits, state, compacted: Default::default() }) }
     }
 
     /// Opens a stream without watches.

@@ -73,6 +73,10 @@ impl WatchStream {
         self.hub.inner.store.revision()
     }
 
+    pub fn compactions(&self) -> tokio::sync::watch::Receiver<Revision> {
+        self.hub.inner.compacted.subscribe()
+    }
+
     /// Returns the next message for one of the watches, or for all. Cancel-safe: nothing is lost if
     /// the future is dropped.
     pub async fn next(&mut self) -> Result<Delivery, Ended> {

@@ -109,7 +109,13 @@ async fn receive(consensus: &Consensus, leader: MemberId, reply: pb::ForwardRepl
             why: "the leader has too many writes waiting".to_owned(),
             retry_after: RETRY_AFTER,
         }),
-        Some(Reply::NotApplied(_)) => Err(not_leader(consensus)),
+        Some(Reply::NotApplied(why)) => {
+            // A stopping leader refuses writes before it names its successor. They then wait for that one.
+            if why == Error::Stopping.to_string() {
+                consensus.expect_handover();
+            }
+            Err(not_leader(consensus))
+        }
         None => Err(unknown_kind()),
     }
 }

@@ -46,6 +46,12 @@ pub fn check_files(config: &Config) -> anyhow::Result<()> {
     tokens(config).map(drop)
 }
 
+/// The reasons for which clients or members will refuse this node's certificates.
+pub fn certificate_warnings(config: &Config) -> Vec<String> {
+    let tls = Tls::load(&config.tls).ok().flatten();
+    tls.map(|tls| tls.warnings()).unwrap_or_default()
+}
+
 fn tokens(config: &Config) -> anyhow::Result<Option<Jwt>> {
     match &config.auth_token {
         AuthToken::Simple => Ok(None),

@@ -34,9 +34,17 @@ impl Source {
         path: &Path,
         chosen: Option<FileFormat>,
         objects: Objects,
+        document: Option<usize>,
         prefix: &str,
     ) -> Result<Self, Failure> {
         let format = chosen.unwrap_or_else(|| FileFormat::of(path));
+        if document.is_some() && !matches!(format, FileFormat::Yaml | FileFormat::Properties) {
+            let why = format!(
+                "only YAML and .properties files have documents, and this one is read as {}",
+                format.name()
+            );
+            return Err(Failure::usage(why).hint("--format chooses another format"));
+        }
         let is_stdin = path == Path::new("-");
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error: io::Error| Failure::error(format!("cannot read {name}: {error}"));
@@ -46,9 +54,10 @@ impl Source {
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
-            let is_properties =
-                chosen.is_none() && path.extension().is_some_and(|it| it.eq_ignore_ascii_case("properties"));
-            Content::Entries(read(&name, &bytes, format, objects, is_properties)?)
+            // Exports of earlier versions wrote JSON under such a name.
+            let is_json = format == FileFormat::Properties && chosen.is_none() && begins_like_json(&bytes);
+            let format = if is_json { FileFormat::Json } else { format };
+            Content::Entries(read(&name, &bytes, format, objects, document)?)
         };
         Ok(Self { name, prefix: prefix.to_owned(), content })
     }
@@ -103,30 +112,42 @@ impl Source {
     }
 }
 
+fn begins_like_json(bytes: &[u8]) -> bool {
+    formats::decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'))
+}
+
 fn read(
     name: &str,
     bytes: &[u8],
     format: FileFormat,
     objects: Objects,
-    is_properties: bool,
+    document: Option<usize>,
 ) -> Result<Vec<Entry>, Failure> {
     let refused = |why: String| Failure::usage(format!("{name}: {why}"));
     let misread = |why| {
         refused(why).hint(format!("the file was read as {}; --format chooses another format", format.name()))
     };
-    let text = formats::decode_file(bytes).map_err(refused)?;
-
-    // An export to such a name writes JSON.
-    if is_properties && !text.trim_start().starts_with('{') {
-        return formats::properties::read(text).map_err(refused);
+    if format == FileFormat::Properties {
+        let text = formats::properties::decode(bytes).map_err(refused)?;
+        return formats::properties::read(&text, document).map_err(refused);
     }
+    let text = formats::decode_file(bytes).map_err(refused)?;
     if let Some(entries) = (format == FileFormat::Json).then(|| formats::dumps::read(text)).flatten() {
         return entries.map_err(refused);
     }
 
-    let entries = formats::read_with(format, text, objects).map_err(misread)?;
+    let entries = formats::read_document(format, text, objects, document).map_err(misread)?;
+    if format == FileFormat::Yaml
+        && let Some(entry) = entries.iter().find(|entry| formats::is_inexact(&entry.value))
+    {
+        let number = format!("{} is a number in YAML", output::excerpt(&entry.value.to_json().0));
+        output::note(format_args!(
+            "note: {}, and programs may read other digits. Put quotes around a version or an id",
+            at_line(entry, &number)
+        ));
+    }
     if objects == Objects::Split && matches!(format, FileFormat::Json | FileFormat::Yaml) {
-        let kept = formats::read_with(format, text, Objects::KeepNames).map_err(misread)?;
+        let kept = formats::read_document(format, text, Objects::KeepNames, document).map_err(misread)?;
         if let Some(object) =
             kept.iter().find(|it| entries.binary_search_by(|split| split.key.cmp(&it.key)).is_err())
         {
@@ -211,7 +232,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join(name);
         fs::write(&path, bytes).expect("written");
-        let source = Source::open(&path, None, Objects::Split, "p/").map_err(|why| why.to_string())?;
+        let source = Source::open(&path, None, Objects::Split, None, "p/").map_err(|why| why.to_string())?;
         source.names().map_err(|why| why.to_string())?;
         let entries = source.entries().map_err(|why| why.to_string())?;
         entries.map(|entry| Ok(entry.map_err(|why| why.to_string())?.key)).collect()

@@ -28,7 +28,7 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
     let (client, dir) = (access.client()?, &options.file);
     if access.password.is_none() && access.token.is_some() {
         output::note(format_args!(
-            "note: the token of `bellwether login` expires, by default after five idle minutes, and this command then ends; {USE_A_PASSWORD}"
+            "note: the token of `bellwether login` expires if the cluster is out of reach, by default for five minutes, and this command then ends; {USE_A_PASSWORD}"
         ));
     }
 

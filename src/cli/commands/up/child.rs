@@ -47,7 +47,11 @@ pub fn start(
     ended: mpsc::UnboundedSender<Ended>,
     terminal: &Terminal,
 ) -> io::Result<mpsc::UnboundedSender<Order>> {
-    let mut child = Command::new(&spec.program)
+    let mut command = Command::new(&spec.program);
+    for name in &spec.hidden_env {
+        command.env_remove(name);
+    }
+    let mut child = command
         .args(&spec.args)
         .envs(spec.env.iter().map(|(name, value)| (name, value)))
         .stdin(Stdio::piped())
@@ -162,6 +166,7 @@ mod tests {
             program: "/bin/sh".into(),
             args: vec!["-c".into(), script.into()],
             env: Vec::new(),
+            hidden_env: Vec::new(),
         };
         let (ended, mut ends) = mpsc::unbounded_channel();
         let orders = start(3, &spec, ended, &Terminal::new(false, None).0).expect("a shell");

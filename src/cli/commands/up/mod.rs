@@ -77,6 +77,10 @@ pub struct Up {
 
     #[arg(skip)]
     node_env: Vec<(&'static str, OsString)>,
+
+    /// The variables that the nodes do not inherit.
+    #[arg(skip)]
+    hidden_env: Vec<OsString>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -91,6 +95,7 @@ impl Up {
         if let Some(temporary) = &temporary {
             (self.port, self.data_dir) = (Some(temporary.port), temporary.dir().to_owned());
             self.node_env = temporary.env().collect();
+            self.hidden_env = temporary::foreign_variables();
         }
 
         let plan = plan::Plan::make(&self)?;

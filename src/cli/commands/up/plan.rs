@@ -74,6 +74,8 @@ pub struct NodeSpec {
     pub program: PathBuf,
     pub args: Vec<OsString>,
     pub env: Vec<(&'static str, OsString)>,
+    /// The shell's variables that the node does not inherit.
+    pub hidden_env: Vec<OsString>,
 }
 
 impl NodeSpec {
@@ -116,7 +118,7 @@ pub struct Plan {
 
 impl Plan {
     pub fn make(up: &Up) -> Result<Self, Failure> {
-        let (mut log, election) = check_serve_flags(&up.serve_flags, up.election)?;
+        let (mut log, election) = check_serve_flags(&up.serve_flags, up.election, &up.hidden_env)?;
         // The laboratory's clients write all the time, and their lines would push all others off the screen.
         log.logs_writes &= !up.lab && !up.is_scripted();
         let dir = up.data_dir.clone();
@@ -317,7 +319,16 @@ fn specs(shape: &Shape, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
         let own = own.into_iter().chain([control.into()]);
         let args = own.chain(up.serve_flags.iter().map(OsString::from)).collect();
         let data_dir = dir.join(&name);
-        NodeSpec { name, port, url: shape.url(port), data_dir, program: program.to_owned(), args, env }
+        NodeSpec {
+            name,
+            port,
+            url: shape.url(port),
+            data_dir,
+            program: program.to_owned(),
+            args,
+            env,
+            hidden_env: up.hidden_env.clone(),
+        }
     };
     shape.numbers().map(spec).collect()
 }
@@ -360,6 +371,7 @@ impl LogWishes {
 fn check_serve_flags(
     flags: &[String],
     election: Option<ElectionPolicy>,
+    hidden_env: &[OsString],
 ) -> Result<(LogWishes, ElectionPolicy), Failure> {
     let command = WrittenSettings::augment_args(Command::new("bellwether up --").no_binary_name(true));
     let matches = command.try_get_matches_from(flags).map_err(|error| help::print(&error))?;
@@ -370,7 +382,7 @@ fn check_serve_flags(
                 .hint("write --port and --data-dir before the `--`: they are flags of `up`, too"));
         }
     }
-    settings::complete(&mut written);
+    settings::complete_without(&mut written, hidden_env);
     EACH_ITS_OWN.iter().for_each(|flag| written.forget(flag));
     let logs_writes = written.source("log-level").is_none();
     let election = election.filter(|_| written.source("election") != Some(&Source::Flag));
@@ -467,6 +479,7 @@ mod tests {
             program: "x".into(),
             args: vec![],
             env: vec![],
+            hidden_env: vec![],
         };
         assert!(format!("{:?}", check_port(&spec).expect_err("in use")).contains("--port"));
     }
@@ -474,11 +487,11 @@ mod tests {
     #[test]
     fn flags_that_tell_nodes_apart_are_refused() {
         for flag in ["--node-id=a", "--port=1", "--peers=http://a:1", "--data-dir=x"] {
-            assert_eq!(check_serve_flags(&[flag.to_owned()], None).expect_err(flag).exit(), Exit::Usage);
+            assert_eq!(check_serve_flags(&[flag.to_owned()], None, &[]).expect_err(flag).exit(), Exit::Usage);
         }
-        check_serve_flags(&["--ack".to_owned(), "all".to_owned()], None).expect("fine");
+        check_serve_flags(&["--ack".to_owned(), "all".to_owned()], None, &[]).expect("fine");
         let failure =
-            check_serve_flags(&["--heartbeat-ms=900".to_owned()], None).expect_err("above the timeout");
+            check_serve_flags(&["--heartbeat-ms=900".to_owned()], None, &[]).expect_err("above the timeout");
         assert_eq!(failure.exit(), Exit::Usage);
     }
 }

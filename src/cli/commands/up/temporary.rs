@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::guard::Guard;
 use bellwether_lab::cluster::{BLOCK, reserve_block};
+use bellwether_node::config::WrittenSettings;
 
 /// The time that nodes get to stop. It is short because their data is deleted anyway.
 const GRACE: Duration = Duration::from_millis(500);
@@ -60,4 +61,18 @@ impl Drop for Temporary {
             guard.dismiss();
         }
     }
+}
+
+/// The variables that look like settings, but are none. A temporary cluster serves the tests of an application, which
+/// may have its own `BELLWETHER_URL`. They get a note, because one may be a misspelt setting.
+pub fn foreign_variables() -> Vec<OsString> {
+    let unknown = std::env::vars_os().filter(|(name, text)| WrittenSettings::is_unknown_variable(name, text));
+    let names: Vec<OsString> = unknown.map(|(name, _)| name).collect();
+    for name in &names {
+        crate::cli::ui::output::note(format_args!(
+            "note: {} is not a setting, so the nodes ignore it",
+            name.display()
+        ));
+    }
+    names
 }

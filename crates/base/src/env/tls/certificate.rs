@@ -69,12 +69,3 @@ pub fn next_update_of(list: &CertificateRevocationListDer<'_>) -> Option<i64> {
     let (_, list) = CertificateRevocationList::from_der(list).ok()?;
     list.next_update().map(|next| next.timestamp())
 }
-
-/// Whether this list revokes the certificate.
-pub fn has_revoked(list: &CertificateRevocationListDer<'_>, certificate: &X509Certificate<'_>) -> bool {
-    let serial = certificate.raw_serial();
-    CertificateRevocationList::from_der(list).is_ok_and(|(_, list)| {
-        list.issuer().as_raw() == certificate.issuer().as_raw()
-            && list.iter_revoked_certificates().any(|revoked| revoked.raw_serial() == serial)
-    })
-}

@@ -8,7 +8,6 @@
 //! other end is no longer trusted.
 
 mod certificate;
-mod clients;
 mod config;
 pub mod issue;
 mod members;
@@ -28,6 +27,7 @@ use super::Workers;
 use super::from_files::FromFiles;
 use super::net::{BoxStream, Stream};
 use crate::metrics::Metrics;
+pub use bellwether_x509::advice_for;
 pub use certificate::Certificate;
 pub use config::{Certificates, TlsConfig, TlsVersion};
 use setup::Setup;
@@ -124,6 +124,11 @@ impl Tls {
         self.setup.now().dates().ends.clone()
     }
 
+    /// The reasons for which others will refuse this node's certificates.
+    pub fn warnings(&self) -> Vec<String> {
+        self.setup.now().warnings().to_vec()
+    }
+
     /// Calls `renew` whenever the files were read again.
     pub async fn keep_renewing(self, renew: impl AsyncFn()) {
         let mut changes = self.setup.changes();
@@ -144,6 +149,7 @@ impl Tls {
 
     /// Reads the files again when they change, and reports when certificates expire.
     pub async fn keep_current(self, workers: Workers, metrics: Arc<Metrics>) {
+        self.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let mut warned_on = None;
         self.setup.keep(workers, |setup| report_dates(setup, &metrics, &mut warned_on)).await;
     }

@@ -4,18 +4,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
+use bellwether_x509::{NAME_THE_HOSTS, Verifier, advice_for, names_hosts};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::MEMBER_PROTOCOL;
 use super::certificate::{self, Certificate};
-use super::clients::ClientVerifier;
 use super::config::{Certificates, TlsConfig, TlsVersion};
 use super::members::ProvedBySecret;
 use crate::env::from_files::cannot_use;
@@ -34,6 +34,7 @@ pub struct Setup {
     members: Accepting,
     connecting: Arc<ClientConfig>,
     dates: Dates,
+    warnings: Vec<String>,
 }
 
 /// The dates in each file, in seconds since 1970. The names have no directory.
@@ -54,15 +55,9 @@ struct Accepting {
 /// The content of one side's files.
 struct SideFiles {
     chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-    trusted: Option<Trusted>,
-}
-
-pub struct Trusted {
-    pub certificates: Vec<CertificateDer<'static>>,
-    /// `certificates`, in the form that webpki needs.
-    pub roots: Arc<RootCertStore>,
-    pub revoked: Vec<CertificateRevocationListDer<'static>>,
+    identity: Arc<SingleCertAndKey>,
+    /// `None` without trusted CAs.
+    verifier: Option<Arc<Verifier>>,
 }
 
 impl Setup {
@@ -70,9 +65,11 @@ impl Setup {
         let members = config.members.as_ref().ok_or("there are no certificates for members")?;
         let mut dates = Dates::default();
         let for_members = SideFiles::read(members, &mut dates)?;
+        let mut warnings = Vec::from_iter(for_members.refusal_by_members(&members.cert));
         let clients = match &config.clients {
-            Some(clients) => {
-                let clients = SideFiles::read(clients, &mut dates)?;
+            Some(files) => {
+                let clients = SideFiles::read(files, &mut dates)?;
+                warnings.extend(clients.lack_of_hosts(&files.cert));
                 let oldest: &[_] =
                     if config.min_version == TlsVersion::V1_2 { &[&TLS12, &TLS13] } else { &[&TLS13] };
                 Some(clients.accepting(provider(&config.cipher_suites)?, oldest, &CLIENT_PROTOCOLS)?)
@@ -81,12 +78,14 @@ impl Setup {
         };
         dates.ends.dedup();
         dates.next_updates.dedup();
+        warnings.dedup();
         let provider = Arc::new(aws_lc_rs::default_provider());
         Ok(Self {
             clients,
             connecting: for_members.connecting(&provider)?,
             members: for_members.accepting(provider, &[&TLS13], &[MEMBER_PROTOCOL])?,
             dates,
+            warnings,
         })
     }
 
@@ -107,6 +106,10 @@ impl Setup {
         &self.dates
     }
 
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Whether this node trusts the certificate, judged at the time when it was shown. So a connection stays
     /// open when its certificate expires.
     pub fn trusts(&self, certificate: &Certificate) -> bool {
@@ -124,24 +127,38 @@ impl SideFiles {
         let chain: Vec<CertificateDer<'_>> = all_in(&files.cert)?;
         dates.ends.push((own_name(&files.cert), first_end(&files.cert, &chain)?));
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| cannot_use(&files.key, error))?;
-        let trusted = match &files.trusted_ca {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let verifier = match &files.trusted_ca {
             None => None,
             Some(file) => {
-                let mut roots = RootCertStore::empty();
-                let certificates: Vec<CertificateDer<'_>> = all_in(file)?;
-                dates.ends.push((own_name(file), first_end(file, &certificates)?));
-                for authority in &certificates {
-                    roots.add(authority.clone()).map_err(|error| cannot_use(file, error))?;
-                }
+                let trusted: Vec<CertificateDer<'_>> = all_in(file)?;
+                dates.ends.push((own_name(file), first_end(file, &trusted)?));
                 let revoked = files.crl.as_deref().map(|file| lists_in(file, dates)).transpose()?;
-                Some(Trusted { certificates, roots: Arc::new(roots), revoked: revoked.unwrap_or_default() })
+                let verifier = Verifier::new(trusted, revoked.unwrap_or_default(), &provider);
+                Some(Arc::new(verifier.map_err(|why| cannot_use(files.crl.as_ref().unwrap_or(file), why))?))
             }
         };
-        let provider = aws_lc_rs::default_provider();
-        let certified = rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider);
-        certified
+        let identity = bellwether_x509::identity(chain.clone(), key, &provider)
             .map_err(|error| format!("{} and {}: {error}", files.cert.display(), files.key.display()))?;
-        Ok(Self { chain, key, trusted })
+        Ok(Self { chain, identity, verifier })
+    }
+
+    fn lack_of_hosts(&self, file: &Path) -> Option<String> {
+        let warning = || {
+            format!("{} names no host, so whoever checks it will refuse it: {NAME_THE_HOSTS}", file.display())
+        };
+        (!names_hosts(self.chain.first()?)).then(warning)
+    }
+
+    /// Why members that trust the same CAs as this one will refuse its certificate, if that is how it was made.
+    fn refusal_by_members(&self, file: &Path) -> Option<String> {
+        let (verifier, (own, between)) = (self.verifier.as_ref()?, self.chain.split_first()?);
+        let refusal =
+            verifier.verify_client_cert(own, between, UnixTime::now()).err().map(|it| it.to_string());
+        let warning = refusal.and_then(|why| {
+            Some(format!("the other members will refuse {} ({why}): {}", file.display(), advice_for(&why)?))
+        });
+        warning.or_else(|| self.lack_of_hosts(file))
     }
 
     fn accepting(
@@ -150,14 +167,13 @@ impl SideFiles {
         versions: &[&'static SupportedProtocolVersion],
         protocols: &[&[u8]],
     ) -> Result<Accepting, String> {
-        let verifier: Arc<dyn ClientCertVerifier> = match &self.trusted {
-            Some(trusted) => Arc::new(ClientVerifier::new(trusted, &provider)?),
+        let verifier: Arc<dyn ClientCertVerifier> = match &self.verifier {
+            Some(verifier) => verifier.clone(),
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(versions);
         let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier.clone());
-        let config = config.with_single_cert(self.chain.clone(), self.key.clone_key());
-        let mut config = config.map_err(|error| error.to_string())?;
+        let mut config = config.with_cert_resolver(self.identity.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         Ok(Accepting { config: Arc::new(config), verifier })
     }
@@ -166,21 +182,11 @@ impl SideFiles {
     fn connecting(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<ClientConfig>, String> {
         let config = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| error.to_string())?;
-        let config = match &self.trusted {
-            Some(Trusted { roots, revoked, .. }) => config.with_webpki_verifier(
-                WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
-                    .with_crls(revoked.iter().cloned())
-                    .allow_unknown_revocation_status()
-                    .build()
-                    .map_err(|error| error.to_string())?,
-            ),
-            None => {
-                let verifier = ProvedBySecret(provider.signature_verification_algorithms);
-                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-            }
-        };
-        let config = config.with_client_auth_cert(self.chain.clone(), self.key.clone_key());
-        let mut config = config.map_err(|error| error.to_string())?;
+        let config = config.dangerous().with_custom_certificate_verifier(match &self.verifier {
+            Some(verifier) => verifier.clone(),
+            None => Arc::new(ProvedBySecret(provider.signature_verification_algorithms)),
+        });
+        let mut config = config.with_client_cert_resolver(self.identity.clone());
         config.alpn_protocols = vec![MEMBER_PROTOCOL.to_vec()];
         Ok(Arc::new(config))
     }

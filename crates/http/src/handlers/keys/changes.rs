@@ -44,7 +44,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         let since = found.next;
         // Other long pages may go on while this client waits.
         drop(found);
-        watch::changed(session, range.clone(), since, wait).await?;
+        let since = watch::quiet_until(session, range.clone(), since, wait).await?;
         found = read(request, &range, since).await?;
     }
 

@@ -8,6 +8,7 @@ pub mod many;
 pub mod one;
 pub mod revert;
 pub mod revision;
+mod ttl;
 pub mod txn;
 pub mod usage;
 pub mod watch;

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use super::ttl;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value::{self, ShownValue};
@@ -19,11 +20,11 @@ use crate::request::write::{Done, Write, Writer};
 use crate::request::{Request, conditions, media};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_VALUE_BYTES;
-use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::error::Result;
 use bellwether_base::types::{Ack, MemberName, Revision};
 use bellwether_node::Leadership;
+use bellwether_node::session::Written;
 use bellwether_node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
-use bellwether_node::session::{WriteOptions, Written};
 
 /// Bytes of a reply beyond its key and value.
 const REPLY_OVERHEAD_BYTES: usize = 256;
@@ -121,7 +122,8 @@ pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult
     let put = PutKey { key: &key, value: sent.bytes(&body), lease, ttl };
     let written = request.write(put).await?;
     let (put, lease) = &written.result;
-    Ok(written.stamped(put_reply(std::mem::take(request.headers), &key, &sent, lease, put, written.ack)))
+    let (headers, warning) = (std::mem::take(request.headers), request.query.warning());
+    Ok(written.stamped(put_reply(headers, &key, &sent, lease, put, written.ack, warning)))
 }
 
 struct PutKey<'a> {
@@ -169,22 +171,10 @@ async fn put_with_new_lease(
     put: Put,
     ttl_s: i64,
 ) -> Result<(Written<PutDone>, KeyLease)> {
-    let (session, options) = (writer.session(), writer.options);
-    let granting = WriteOptions { ack: Ack::Quorum, ..options };
-    let (id, granted) = session.for_part("lease").grant_lease(None, ttl_s, granting).await?;
-    let ttl_s = granted.applied()?.0.ttl_s;
-
-    let written = session.put(Put { lease: id, ..put }, writer.condition, options).await;
-    let is_unused = match &written {
-        // An earlier request with the same idempotency key may have put its key under this very lease.
-        Err(Error::Refused(Refusal::IdempotencyKeyReused | Refusal::AnswerTooLong { .. })) => false,
-        Err(Error::Refused(Refusal::Unauthorized(_))) => writer.keyed.is_none(),
-        Err(Error::ConditionFailed { .. } | Error::Refused(_)) => true,
-        Ok(_) | Err(_) => false,
-    };
-    // In case of doubt, the lease ends by itself.
-    if is_unused {
-        let _ = session.for_part("revocation").revoke_lease(id, options).await;
+    let (id, ttl_s) = ttl::grant(writer, "lease", &put.key, ttl_s).await?;
+    let written = writer.session().put(Put { lease: id, ..put }, writer.condition, writer.options).await;
+    if written.as_ref().is_err_and(|error| ttl::has_changed_nothing(writer, error)) {
+        ttl::revoke(writer, "revocation", id).await;
     }
     Ok((written?, KeyLease { id: Some(LeaseId(id)), ttl_s: Some(ttl_s) }))
 }
@@ -262,6 +252,9 @@ pub struct WriteReply<'a> {
     lease: Option<LeaseId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<i64>,
+    /// Says that a parameter probably means something else than the client thinks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'a str>,
 }
 
 impl<'a> WriteReply<'a> {
@@ -279,6 +272,7 @@ impl<'a> WriteReply<'a> {
             version: None,
             lease: None,
             ttl: None,
+            warning: None,
         }
     }
 }
@@ -290,8 +284,9 @@ fn put_reply(
     lease: &KeyLease,
     written: &Written<PutDone>,
     ack: Ack,
+    warning: Option<&str>,
 ) -> Response<Body> {
-    let mut body = WriteReply::new(key, written, ack);
+    let mut body = WriteReply { warning, ..WriteReply::new(key, written, ack) };
     match sent {
         Sent::Json(value) => body.value = Some(value),
         Sent::Raw { bytes } => body.bytes = Some(*bytes),

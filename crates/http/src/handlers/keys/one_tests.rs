@@ -82,7 +82,7 @@ fn put(body: &'static str, raw: bool, reply: Option<PutDone>) -> ApiResult {
     let sent = Sent::parse(raw, &body)?;
     // The value is stored without a copy: its bytes lie within the request's body.
     assert!(body.as_ptr_range().contains(&sent.bytes(&body).as_ptr()));
-    Ok(put_reply(HeaderMap::new(), "name", &sent, &KeyLease::default(), &written(reply), Ack::Quorum))
+    Ok(put_reply(HeaderMap::new(), "name", &sent, &KeyLease::default(), &written(reply), Ack::Quorum, None))
 }
 
 #[tokio::test]

@@ -4,18 +4,20 @@
 //! only if it was last written at revision 4, and otherwise reads it.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
+use super::ttl;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::rows::Row;
 use crate::reply::value::{self, Encoding, ShownValue};
 use crate::request::params::MAX_ROWS;
+use crate::request::query::seconds_to_live;
 use crate::request::write::{Done, Write, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
@@ -74,7 +76,7 @@ enum Is {
     Greater,
 }
 
-/// One of five operations. Only a `put` has the last three fields.
+/// One of five operations. Only a `put` has the last four fields.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Operation<'a> {
@@ -92,6 +94,8 @@ struct Operation<'a> {
     value: Option<&'a RawValue>,
     encoding: Option<Encoding>,
     lease: Option<LeaseId>,
+    #[serde(borrow)]
+    ttl: Option<Cow<'a, str>>,
 }
 
 /// An operation with the fields that belong to it.
@@ -160,15 +164,19 @@ impl Condition<'_> {
 impl Operation<'_> {
     fn step(&self) -> Result<Step<'_>, ApiError> {
         let keys = [&self.put, &self.delete, &self.delete_prefix, &self.get, &self.get_prefix];
-        let extra = self.value.is_some() || self.encoding.is_some() || self.lease.is_some();
+        let extra =
+            self.value.is_some() || self.encoding.is_some() || self.lease.is_some() || self.ttl.is_some();
         let [put, delete, delete_prefix, get, get_prefix] = keys.map(Option::as_deref);
         match (put, self.value, delete.or(delete_prefix).or(get).or(get_prefix)) {
             _ if keys.iter().filter(|key| key.is_some()).count() != 1 => Err(ApiError::invalid(
                 "an operation has exactly one of put, delete, deletePrefix, get and getPrefix",
             )),
+            (Some(key), ..) if self.lease.is_some() && self.ttl.is_some() => {
+                Err(ApiError::invalid(format!("the put of key {key:?} has both lease and ttl")))
+            }
             (Some(key), Some(value), _) => Ok(Step::Put { key, value }),
             (Some(key), None, _) => Err(ApiError::invalid(format!("the put of key {key:?} has no value"))),
-            _ if extra => Err(ApiError::invalid("only a put has value, encoding or lease")),
+            _ if extra => Err(ApiError::invalid("only a put has value, encoding, lease or ttl")),
             (None, _, Some(key)) if delete.is_some() => Ok(Step::Delete(key)),
             (None, _, Some(prefix)) if delete_prefix.is_some() => Ok(Step::DeletePrefix(prefix)),
             (None, _, Some(key)) if get.is_some() => Ok(Step::Get(key)),
@@ -223,6 +231,17 @@ impl<'a> Asked<'a> {
         };
         let compares = self.r#if.iter().map(Condition::compare).collect::<Result<_, _>>()?;
         Ok(Txn { compares, success: branch(&self.then)?, failure: branch(&self.r#else)? })
+    }
+
+    fn ttls(&self) -> Result<Ttls, ApiError> {
+        let mut ttls = Ttls::new();
+        for (is_then, branch) in [(true, &self.then), (false, &self.r#else)] {
+            for (index, operation) in branch.iter().enumerate() {
+                let Some(ttl) = &operation.ttl else { continue };
+                ttls.entry((is_then, seconds_to_live(ttl)?)).or_default().push(index);
+            }
+        }
+        Ok(ttls)
     }
 }
 
@@ -335,21 +354,55 @@ fn result<'a>(operation: &'a Operation<'_>, reply: &'a TxnReply) -> Result<Opera
     })
 }
 
-struct Transaction<'a>(Txn, &'a LongReadQueue);
+/// The indexes of the puts that have a time to live, by their branch (true for `then`) and the seconds. Each group
+/// shares a lease, so its keys go at one revision.
+type Ttls = BTreeMap<(bool, i64), Vec<usize>>;
+
+struct Transaction<'a>(Txn, Ttls, &'a LongReadQueue);
 
 impl Write for Transaction<'_> {
     type Result = TxnDone;
 
     async fn submit(self, writer: &Writer<'_>) -> Result<Done<TxnDone>> {
-        let Transaction(txn, long_reads) = self;
+        let Transaction(mut txn, ttls, long_reads) = self;
         if only_reads(&txn) {
             // It needs no entry in the log, so any node can answer it.
             let options = ReadOptions::newest(false, writer.options.timeout);
             let done = writer.unkeyed.read_txn(txn, long_reads, options).await?;
             return Ok(Done::at(done.revision, done));
         }
-        Done::applied(writer.session().txn(txn, writer.options).await?, |it| it.revision)
+
+        let leases = grant_leases(writer, &mut txn, ttls).await?;
+        let written = writer.session().txn(txn, writer.options).await;
+        for (is_then, id) in leases {
+            let is_unused = match &written {
+                Ok(written) => written.reply.as_ref().is_some_and(|done| done.succeeded != is_then),
+                Err(error) => ttl::has_changed_nothing(writer, error),
+            };
+            if is_unused {
+                ttl::revoke(writer, &format!("revocation {id}"), id).await;
+            }
+        }
+        Done::applied(written?, |it| it.revision)
     }
+}
+
+/// Gives the puts their leases. Returns the branch and the id of each lease.
+async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<Vec<(bool, i64)>> {
+    let mut leases = Vec::new();
+    for ((is_then, ttl_s), indexes) in ttls {
+        let branch = if is_then { &mut txn.success } else { &mut txn.failure };
+        let mut lease = 0;
+        for index in indexes {
+            let TxnOp::Put(put) = &mut branch[index] else { unreachable!("only a put has a ttl") };
+            if lease == 0 {
+                (lease, _) = ttl::grant(writer, &format!("lease {is_then} {ttl_s}"), &put.key, ttl_s).await?;
+            }
+            put.lease = lease;
+        }
+        leases.push((is_then, lease));
+    }
+    Ok(leases)
 }
 
 pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
@@ -358,9 +411,10 @@ pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let body = value::without_mark(body);
     let asked = Asked::parse(&body)?;
     let txn = panics::parse(|| asked.txn())??;
+    let ttls = asked.ttls()?;
     drop(permit);
 
-    let written = request.write(Transaction(txn, request.long_reads())).await?;
+    let written = request.write(Transaction(txn, ttls, request.long_reads())).await?;
 
     let TxnDone { revision, succeeded, ref replies } = written.result;
     let branch = if succeeded { &asked.then } else { &asked.r#else };

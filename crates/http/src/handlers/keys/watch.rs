@@ -16,6 +16,7 @@ use futures::{FutureExt, Stream, stream};
 use http::HeaderMap;
 use prost::Message;
 use serde::Serialize;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::reply::error::{ApiError, ApiResult};
@@ -82,18 +83,49 @@ async fn has_reached(request: &Request<'_>, seen: Revision) -> Result<bool, ApiE
     Err(ApiError::from(Error::Compacted { asked: seen, oldest: newest + 1 }).with_hint(hint))
 }
 
-/// Returns when there is a change of these keys after the revision, and at the latest after `wait`.
-pub async fn changed(
+/// Waits for a change of these keys after the revision, at most for `wait`. Returns the newest revision up to which
+/// there is none, because the history before it may have been compacted meanwhile.
+pub async fn quiet_until(
     session: &Session,
     range: KeyRange,
     after: Revision,
     wait: Duration,
-) -> Result<(), ApiError> {
-    let mut watches = session.watch(session.config().request_timeout).await?;
+) -> Result<Revision, ApiError> {
+    let timeout = session.config().request_timeout;
+    let mut watches = session.watch(timeout).await?;
     watches.create(session, spec(range, Some(after)))?.map_err(refused)?;
-    // The reason for the end does not matter: the client learns everything from the next read.
-    let _ = tokio::time::timeout(wait, watches.next()).await;
-    Ok(())
+
+    let (mut quiet, mut compacted, mut is_over) = (after, watches.compactions(), false);
+    let mut deadline = Instant::now() + wait;
+    loop {
+        let told = tokio::select! { biased;
+            told = watches.next() => told,
+            // This node may stop before the wait is over, and can then no longer tell.
+            Ok(()) = compacted.changed() => {
+                watches.ask_progress();
+                continue;
+            }
+            () = tokio::time::sleep_until(deadline) => {
+                if is_over || watches.revision() <= quiet {
+                    return Ok(quiet);
+                }
+                (is_over, deadline) = (true, Instant::now() + timeout);
+                watches.ask_progress();
+                continue;
+            }
+        };
+        match told {
+            Ok(WatchEvent::Delivery(Delivery::Progress { revision, .. })) => quiet = quiet.max(revision),
+            Ok(WatchEvent::Delivery(Delivery::Events { events, .. })) => {
+                return Ok(events.into_iter().next().map_or(quiet, |first| change_of(first).revision() - 1));
+            }
+            // The client learns the reason from the next read.
+            _ => return Ok(quiet),
+        }
+        if is_over {
+            return Ok(quiet);
+        }
+    }
 }
 
 /// The revision after which the stream begins. Browsers send the header when they come back.
@@ -131,6 +163,8 @@ fn ended(session: &Session, why: Ended) -> ApiError {
 struct Watching {
     session: Session,
     watches: Watches,
+    /// The revision up to which the history is compacted.
+    compacted: watch::Receiver<Revision>,
     /// With `initial=true`: the present keys that the client has not got yet.
     present: Option<RangeRead>,
     /// Text that is ready to be sent.
@@ -184,6 +218,7 @@ impl Watching {
         let (session, spoke_at) = (session.clone(), Instant::now());
         let mut watching = Self {
             session,
+            compacted: watches.compactions(),
             watches,
             present,
             ready: Vec::new(),
@@ -227,6 +262,8 @@ impl Watching {
             let told = tokio::select! { biased;
                 () = self.session.leaderless() => return Err(self.cut_off()),
                 told = self.watches.next() => Some(told),
+                // With its old cursor, the client could not come back after a broken connection.
+                Ok(()) = self.compacted.changed() => None,
                 () = tokio::time::sleep_until(self.spoke_at + HEARTBEAT) => None,
             };
             self.spoke_at = Instant::now();

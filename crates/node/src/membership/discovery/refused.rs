@@ -65,7 +65,9 @@ fn reason(uses_tls: bool, heard: &str, error: &str) -> String {
             format!("refuses this node: {error}")
         }
         (true, _) if is_about_certificates => format!(
-            "and this node do not accept each other's certificates ({error}): use certificates of the same CA on every node"
+            "and this node do not accept each other's certificates ({error}): {}",
+            bellwether_base::env::tls::advice_for(error)
+                .unwrap_or("use certificates of the same CA on every node")
         ),
         (true, false) => {
             "does not use TLS, and this node does: set BELLWETHER_CERT_FILE on every node, or on none"

@@ -1,0 +1,63 @@
+"""The named clusters in `bellwether.toml`, found as the command line finds them."""
+
+import json
+import os
+import sys
+from pathlib import Path
+
+from ._values import Json
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
+
+FILE = "bellwether.toml"
+PATHS = ("password_file", "cacert", "cert", "key")
+# The directory of `bellwether up`, and its nodes without flags.
+UP_DIR = Path("bellwether-data/cluster")
+UP_DEFAULTS = {"port": 4001, "nodes": 3, "added": 0, "removed": []}
+
+
+def find(name: str | None) -> Json:
+    """Returns the context with this name. Without a name, returns the default of the nearest file, or an empty one."""
+    for file in _files():
+        try:
+            contexts = tomllib.loads(file.read_text(encoding="utf-8-sig"))
+        except (OSError, ValueError) as error:
+            raise ValueError(f"cannot read {file}: {error}") from None
+
+        meant = name or contexts.get("context")
+        if isinstance(meant, str) and isinstance(context := contexts.get(meant), dict):
+            return _checked(context, f"{file}: the context [{meant}]", file.parent)
+        if meant and not name:
+            raise ValueError(f"{file}: the context [{meant}] is missing")
+    if name:
+        raise ValueError(f"unknown context {name}: no {FILE} defines it")
+    return {}
+
+
+def nodes_of_up() -> list[str]:
+    """The nodes of the `bellwether up` of this directory, or else those that it would start."""
+    try:
+        shape: Json = UP_DEFAULTS | json.loads((UP_DIR / "cluster.json").read_bytes())
+    except (OSError, ValueError):
+        shape = UP_DEFAULTS
+    numbers = set(range(1, shape["nodes"] + shape["added"] + 1)) - set(shape["removed"])
+    return [f"127.0.0.1:{shape['port'] + number - 1}" for number in sorted(numbers)]
+
+
+def _files() -> list[Path]:
+    configured = Path(os.environ.get("XDG_CONFIG_HOME", ""))
+    home = configured if configured.is_absolute() else Path(os.path.expanduser("~/.config"))
+    files = [place / FILE for place in (Path(), UP_DIR, home / "bellwether")]
+    # Unlike `Path.is_file`, this does not fail if a service may not enter the home directory.
+    return [file for file in files if os.path.isfile(file)]
+
+
+def _checked(context: Json, subject: str, directory: Path) -> Json:
+    if unknown := set(context) - {"endpoints", "user", *PATHS}:
+        raise ValueError(f"{subject} has the unknown field {min(unknown)}")
+    if not isinstance(context.get("endpoints"), list):
+        raise ValueError(f"{subject} needs a list of endpoints")  # noqa: TRY004 - the file is wrong, not an argument
+    return context | {field: directory / context[field] for field in PATHS if field in context}

@@ -1,0 +1,36 @@
+"""The leases behind locks and registrations."""
+
+import math
+
+from ._errors import Error
+from ._freshness import log
+from ._session import Call, Session
+from ._steps import Steps
+
+# The shortest lease that the cluster grants.
+MIN_TTL = 2
+# A program that is ending does not wait long for a cluster that is down.
+URGENT_SECONDS = 2.0
+
+
+def check_ttl(ttl: float) -> None:
+    if not MIN_TTL <= ttl < math.inf:
+        raise ValueError(f"ttl must be at least {MIN_TTL} seconds")
+
+
+def grant(session: Session, ttl: float) -> Steps[tuple[str, float]]:
+    """Returns the id of a new lease, and its seconds."""
+    lease = (yield from session.call(Call("POST", "/v1/leases", {"ttl": f"{math.ceil(ttl)}s"}, effect="once"))).json()
+    return lease["lease"], lease["ttl"]
+
+
+def revoke(session: Session, lease: str, key: str, *, is_urgent: bool = False) -> Steps[bool]:
+    """Returns False if the lease had ended before. After any other failure, it ends by itself, and `key` with it."""
+    timeout = min(session.timeout, URGENT_SECONDS) if is_urgent else None
+    try:
+        yield from session.call(Call("DELETE", f"/v1/leases/{lease}", effect="once"), timeout)
+    except Error as error:
+        if error.code == "lease-not-found":
+            return False
+        log.warning("%s stays until its lease ends: %s", key, error)
+    return True

@@ -1,0 +1,137 @@
+"""A mapping that a watch keeps current."""
+
+import inspect
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from typing import Any
+
+from ._errors import ClosedError, CompactedError, Error, UnavailableError
+from ._freshness import Freshness, log
+from ._keys import list_in_cluster
+from ._session import Session
+from ._steps import Job, Sleep, Steps, Task
+from ._values import Change
+from ._watch import POLL_SECONDS, Cursor
+
+RETRY_SECONDS = 1.0
+
+
+class View(Mapping[str, Any]):
+    """The current values below a prefix, by their keys without it. Reading them sends no request.
+
+    During an outage, the view keeps its values, and `error` says why they may be out of date. It goes on after a fork.
+    """
+
+    def __init__(self, session: Session, prefix: str, on_change: "Callable[[View], object] | None") -> None:
+        self._session, self._prefix, self._on_change = session, prefix, on_change
+        # Replaced, never changed, so that no reader sees half of a transaction.
+        self._values: dict[str, Any] = {}
+        # The values that `on_change` has seen.
+        self._told = self._values
+        # `None` if the keys must be read again.
+        self._cursor: Cursor | None = None
+        self._freshness = Freshness(f"the view of {prefix!r}")
+        self._task: Task | None = None
+        self.revision = 0
+
+    def __getitem__(self, key: str) -> Any:
+        return self._current()[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._current())
+
+    def __len__(self) -> int:
+        return len(self._current())
+
+    def __repr__(self) -> str:
+        return f"View({self._values!r})"
+
+    def items(self) -> ItemsView[str, Any]:
+        return self._current().items()
+
+    def values(self) -> ValuesView[Any]:
+        return self._current().values()
+
+    def snapshot(self) -> dict[str, Any]:
+        """All values as of one revision, for settings that belong together."""
+        return dict(self._current())
+
+    @property
+    def error(self) -> Error | None:
+        """The reason why the values may be out of date. Without one, they were current less than five seconds ago."""
+        if self._task and not self._task.resume():
+            return ClosedError("the view is closed")
+        return self._freshness.error
+
+    def close(self) -> None:
+        """Stops following the cluster. Closing the client does so, too."""
+        if self._task:
+            self._task.cancel()
+
+    def _current(self) -> dict[str, Any]:
+        if self._task:
+            self._task.resume()
+        return self._values
+
+    def _load(self) -> Steps[None]:
+        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=False)
+        values = {key.removeprefix(self._prefix): value for key, value in listing.items()}
+        # `==` would take 1 for True.
+        if {key: repr(it) for key, it in values.items()} != {key: repr(it) for key, it in self._values.items()}:
+            self._values = values
+        self.revision = listing.revision
+        self._cursor = Cursor(self._session, {"prefix": self._prefix}, listing.revision, cluster)
+        self._freshness.confirm()
+
+    def _apply(self, changes: list[Change]) -> None:
+        values = dict(self._values)
+        for change in changes:
+            if change.deleted:
+                values.pop(change.key.removeprefix(self._prefix), None)
+            else:
+                values[change.key.removeprefix(self._prefix)] = change.value
+        self._values, self.revision = values, changes[-1].revision
+
+    def _follow(self) -> Steps[None]:
+        if self._cursor:
+            # A fork may have come between a poll and its changes.
+            self._cursor.revision = self.revision
+        while True:
+            try:
+                yield from self._update()
+            except CompactedError:
+                self._cursor = None
+            except Exception as error:  # noqa: BLE001 - whatever it is, the view must say so and go on
+                self._freshness.fail(error)
+                if not isinstance(error, UnavailableError):
+                    # The same changes would fail again, even after their key was repaired.
+                    self._cursor = None
+                yield Sleep(RETRY_SECONDS)
+            self._tell()
+
+    def _update(self) -> Steps[None]:
+        if self._cursor is None:
+            yield from self._load()
+            return
+        if changes := (yield from self._cursor.poll(0 if self._freshness.error else POLL_SECONDS)):
+            self._apply(changes)
+        self._freshness.confirm()
+
+    def _tell(self) -> None:
+        values = self._values
+        if self._on_change and values is not self._told:
+            try:
+                self._on_change(self)
+            except Exception:  # noqa: BLE001 - it is logged
+                log.exception("on_change of the view of %r failed", self._prefix)
+        self._told = values
+
+
+def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:
+    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each update."""
+    if inspect.iscoroutinefunction(on_change):
+        raise TypeError("on_change must not be async; let it start a task")
+    result = View(session, prefix, on_change)
+    yield from result._load()
+    result._told = result._values
+    result._task = yield Job(result._follow, is_inherited=True)
+    return result

@@ -1,0 +1,84 @@
+//! A lock as others see it: who holds it, and how an operator takes it away.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use http::Method;
+use serde::{Deserialize, Serialize};
+
+use crate::hold::Queue;
+use crate::options::DEFAULT_TIMEOUT;
+use crate::reply::{found, parse};
+use crate::requests::{Read, Write};
+use crate::{Client, Error, LeaseId, Value};
+
+/// The state of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockStatus {
+    /// The holder's token, or `None` if the lock is free.
+    pub fencing_token: Option<u64>,
+    pub lease: Option<LeaseId>,
+    /// The number of clients that wait for the lock.
+    pub waiting: u64,
+}
+
+/// What the holder of a lock says about itself. Clients of etcd say nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Holder {
+    pub host: Option<String>,
+    pub pid: Option<u32>,
+    pub label: Option<String>,
+    /// The seconds for which it has held the lock.
+    pub age: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LockBody {
+    held: bool,
+    fencing_token: Option<u64>,
+    lease: Option<LeaseId>,
+    #[serde(default)]
+    waiting: u64,
+    #[serde(flatten)]
+    holder: Holder,
+}
+
+impl Client {
+    /// The state of a lock.
+    pub async fn lock_status(&self, name: &str) -> Result<LockStatus, Error> {
+        self.lock_holder(name).await.map(|(status, _)| status)
+    }
+
+    /// The state of a lock, and the description of its holder.
+    pub async fn lock_holder(&self, name: &str) -> Result<(LockStatus, Holder), Error> {
+        let target = Queue::Locks.target(name)?;
+        let response = found(self.read(Read::new(target, DEFAULT_TIMEOUT)).await?)?;
+        let LockBody { held, fencing_token, lease, waiting, holder } = parse(&response)?;
+        Ok((LockStatus { fencing_token: fencing_token.filter(|_| held), lease, waiting }, holder))
+    }
+
+    /// Takes a lock away from the holder with this lease. Returns false if that one no longer has it. The next waiter
+    /// gets the lock at once, while the holder may still be working.
+    pub async fn release_lock_of(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
+        let target = Queue::Locks.target(name)?.with("lease", lease);
+        Ok(self.write(Write::new(Method::DELETE, target, DEFAULT_TIMEOUT)).await?.is_some())
+    }
+}
+
+/// The description of this process as a holder, from now on.
+pub(crate) fn description(label: Option<&str>) -> Value {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let json = serde_json::json!({"host": host(), "pid": std::process::id(), "label": label, "since": since});
+    Value::Json(json.to_string())
+}
+
+#[cfg(unix)]
+fn host() -> Option<String> {
+    Some(rustix::system::uname().nodename().to_string_lossy().into_owned())
+}
+
+#[cfg(not(unix))]
+fn host() -> Option<String> {
+    std::env::var("COMPUTERNAME").ok()
+}

@@ -1,0 +1,142 @@
+//! A copy of some keys that follows their changes, and the leader of an election that follows from one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::hold::Queue;
+use crate::{Change, Client, Error, KeyRange, KeyValue, Leader, ReadOptions, Watch};
+
+/// A view reports an error if no node has answered for this long. It is longer than an election.
+const STALE_AFTER: Duration = Duration::from_secs(3);
+/// The pause before the keys are read again, so that a caller who ignores errors does not spin.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The keys of a range at one revision. [`View::changed`] moves it to the next.
+pub struct View {
+    client: Client,
+    range: KeyRange,
+    entries: BTreeMap<Vec<u8>, KeyValue>,
+    revision: u64,
+    /// `None` if the keys must be read again.
+    watch: Option<Watch>,
+}
+
+/// Follows the leader of an election.
+pub struct Observer {
+    contenders: View,
+    /// The last result, if there was one.
+    told: Option<Option<Leader>>,
+}
+
+impl Client {
+    /// Reads the keys of a range, to keep them current.
+    ///
+    /// ```no_run
+    /// # async fn example(client: &bellwether_client::Client) -> Result<(), bellwether_client::Error> {
+    /// let mut config = client.view(&bellwether_client::KeyRange::prefix("config/")).await?;
+    /// loop {
+    ///     match config.changed().await {
+    ///         Ok(()) => println!("{:?}", config.get("config/color")),
+    ///         Err(error) => eprintln!("the configuration may be stale: {error}"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub async fn view(&self, range: &KeyRange) -> Result<View, Error> {
+        let mut view = View {
+            client: self.clone(),
+            range: range.clone(),
+            entries: BTreeMap::new(),
+            revision: 0,
+            watch: None,
+        };
+        view.load().await?;
+        Ok(view)
+    }
+
+    /// Follows an election without taking part in it.
+    pub async fn observe(&self, name: &str) -> Result<Observer, Error> {
+        // Only this call checks the name.
+        self.leader(name).await?;
+        let contenders = self.view(&KeyRange::prefix(Queue::Elections.prefix(name))).await?;
+        Ok(Observer { contenders, told: None })
+    }
+}
+
+impl View {
+    pub fn get(&self, key: &str) -> Option<&KeyValue> {
+        self.entries.get(key.as_bytes())
+    }
+
+    /// All keys, in their order.
+    pub fn entries(&self) -> impl Iterator<Item = &KeyValue> {
+        self.entries.values()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Waits for a change, and applies it. A compaction or a restore of the cluster is no error.
+    ///
+    /// After an error, the keys may be stale. The next call returns `Ok` as soon as they are current again, even if
+    /// none has changed. Nothing is lost if this function is cancelled.
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        if let Some(watch) = &mut self.watch {
+            match watch.next().await {
+                Ok(changes) => {
+                    self.revision = changes.revision;
+                    changes.changes.into_iter().for_each(|change| self.apply(change));
+                    return Ok(());
+                }
+                Err(Error::Compacted { .. }) => self.watch = None,
+                Err(error) => {
+                    self.watch = None;
+                    return Err(error);
+                }
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        self.load().await
+    }
+
+    fn apply(&mut self, change: Change) {
+        match change {
+            Change::Put(entry) => self.entries.insert(entry.key.as_bytes().to_vec(), entry),
+            Change::Delete { key, .. } => self.entries.remove(key.as_bytes()),
+        };
+    }
+
+    async fn load(&mut self) -> Result<(), Error> {
+        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let listing = self.client.list(&self.range, &options).await?;
+        let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
+        watch.set_patience(STALE_AFTER);
+
+        self.entries =
+            listing.entries.into_iter().map(|entry| (entry.key.as_bytes().to_vec(), entry)).collect();
+        (self.revision, self.watch) = (listing.revision, Some(watch));
+        Ok(())
+    }
+}
+
+impl Observer {
+    /// Returns the present leader at the first call and after an error. Otherwise waits until another contender leads,
+    /// or the leader proclaims another value. `None` means that nobody leads.
+    pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
+        loop {
+            let first = self.contenders.entries().min_by_key(|contender| contender.create_revision);
+            let leader = first.map(|first| Leader {
+                value: first.value.clone(),
+                fencing_token: first.create_revision,
+                revision: first.revision,
+            });
+            let is_current = self.contenders.watch.is_some();
+            if is_current && self.told.as_ref() != Some(&leader) {
+                self.told = Some(leader.clone());
+                return Ok(leader);
+            }
+            self.contenders.changed().await.inspect_err(|_| self.told = None)?;
+        }
+    }
+}

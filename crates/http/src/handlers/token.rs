@@ -1,0 +1,32 @@
+//! `GET /v1/token`: exchanges a token that is in use for a newer one.
+//!
+//! A token lives as long as it is used, but each node knows only its own requests, and forgets them when it restarts.
+//! A token that was made a moment ago is valid on all nodes. So a client that runs for long keeps its token young.
+
+use http::{HeaderValue, header};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::reply::error::ApiResult;
+use crate::request::Request;
+use bellwether_api::credentials::Head;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TokenReply {
+    /// The token to use from now on. It is missing if the request had none that can be renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    /// The milliseconds after which to ask again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renew_after_ms: Option<u64>,
+}
+
+pub fn get(request: &Request<'_>) -> ApiResult {
+    let sent = Head { headers: request.headers, remote: None }.token();
+    let (token, renew_after) = sent.and_then(|token| request.session.renew_token(token)).unzip();
+    let mut response =
+        request.reply(&TokenReply { token, renew_after_ms: renew_after.map(|it| it.as_millis() as u64) });
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}

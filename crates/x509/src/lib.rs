@@ -1,0 +1,70 @@
+//! Checks certificates as etcd does, for nodes and clients alike.
+//!
+//! rustls leaves certificates to webpki, which refuses two kinds that openssl makes by default and Go accepts:
+//!
+//! - `openssl req -x509` marks its certificate as a CA.
+//! - `openssl x509 -req` makes one of version 1, which has no extensions.
+//!
+//! Neither is unsafe, so [`Verifier`] checks them itself. A certificate that names no host is unsafe for a server, and
+//! stays refused. [`advice_for`] says how to make a better one.
+
+mod signature;
+mod verifier;
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, Error, InconsistentKeys};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+pub use signature::{verify_tls12_signature, verify_tls13_signature};
+pub use verifier::Verifier;
+
+/// Advice for a node's certificate that lacks the name by which it is called.
+pub const NAME_THE_HOSTS: &str = "a node's certificate must list its hosts in subjectAltName, because the common name \
+    does not count. Make one with `bellwether certs`, or give openssl `-addext subjectAltName=DNS:HOST,IP:ADDRESS` \
+    (and `-copy_extensions copy` where it signs the request)";
+const SIGN_DIRECTLY: &str = "such a certificate must be in the file of trusted CAs, or be signed directly by one of them. \
+    `bellwether certs` makes a CA and its certificates";
+const ALLOW_BOTH_USES: &str = "a node is both server and client of the others, so give its certificate \
+    extendedKeyUsage=serverAuth,clientAuth. A client's needs clientAuth";
+const USE_MODERN_KEYS: &str =
+    "use RSA with 2048 bits or more, P-256, P-384 or Ed25519, and sign with SHA-256 or better";
+
+/// What to do about the certificate of which this message of rustls complains, if the cause is how it was made.
+pub fn advice_for(message: &str) -> Option<&'static str> {
+    let causes: [(&[&str], &str); 4] = [
+        (&["NotValidForName", "not valid for name"], NAME_THE_HOSTS),
+        (&["CaUsedAsEndEntity", "UnsupportedCertVersion"], SIGN_DIRECTLY),
+        (&["InvalidPurpose", "extended key usage"], ALLOW_BOTH_USES),
+        (&["UnsupportedSignatureAlgorithm"], USE_MODERN_KEYS),
+    ];
+    let cause = causes.iter().find(|(signs, _)| signs.iter().any(|sign| message.contains(sign)));
+    cause.map(|(_, advice)| *advice)
+}
+
+/// Whether a certificate names any host, as that of a server must.
+pub fn names_hosts(certificate: &CertificateDer<'_>) -> bool {
+    parse(certificate).is_ok_and(|it| it.subject_alternative_name().is_ok_and(|names| names.is_some()))
+}
+
+/// The certificate that this side shows. Fails unless the key belongs to the first one of `chain`.
+pub fn identity(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, Error> {
+    let key = provider.key_provider.load_private_key(key)?;
+    let own = parse(chain.first().ok_or(Error::NoCertificatesPresented)?)?;
+    if key.public_key().is_some_and(|public| *public != *own.public_key().raw) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+}
+
+fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    Ok(parsed)
+}

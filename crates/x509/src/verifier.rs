@@ -1,0 +1,218 @@
+//! Checks the certificate of the other end against the trusted CAs.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+use x509_parser::x509::X509Version;
+
+use crate::{parse, signature};
+
+/// webpki's error for a certificate that is a CA. It finds this after it has checked the critical extensions.
+const IS_CA: &str = "CaUsedAsEndEntity";
+/// webpki's error for a certificate of another version than 3.
+const IS_OLD: &str = "UnsupportedCertVersion";
+
+#[derive(Clone, Copy)]
+enum Role {
+    Server,
+    Client,
+}
+
+/// Accepts what webpki accepts. It also accepts a certificate that is a CA or has version 1, if it is trusted itself
+/// or a trusted CA has signed it directly.
+#[derive(Debug)]
+pub struct Verifier {
+    servers: Arc<WebPkiServerVerifier>,
+    clients: Arc<dyn ClientCertVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+    revoked: Vec<CertificateRevocationListDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    /// Fails if `trusted` is empty, or if any of the arguments cannot be decoded.
+    pub fn new(
+        trusted: Vec<CertificateDer<'static>>,
+        revoked: Vec<CertificateRevocationListDer<'static>>,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        for authority in &trusted {
+            roots.add(authority.clone()).map_err(|error| error.to_string())?;
+        }
+        let roots = Arc::new(roots);
+
+        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .with_crls(revoked.iter().cloned())
+            .allow_unknown_revocation_status()
+            .build()
+            .map_err(|error| error.to_string())?;
+        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+            .with_crls(revoked.iter().cloned())
+            .allow_unknown_revocation_status()
+            .build()
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            servers,
+            clients,
+            trusted,
+            revoked,
+            algorithms: provider.signature_verification_algorithms,
+        })
+    }
+
+    /// Judges a certificate again if webpki has refused it only for its kind. Otherwise returns `refusal`.
+    fn reconsider(
+        &self,
+        refusal: Error,
+        certificate: &CertificateDer<'_>,
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Error::InvalidCertificate(CertificateError::Other(cause)) = &refusal else { return Err(refusal) };
+        let own = parse(certificate)?;
+        // Nobody has looked at the extensions of an old version, so it must have none.
+        let is_plain_v1 = own.version() == X509Version::V1 && own.extensions().is_empty();
+        let cause = cause.to_string();
+        if !(cause == IS_CA || (cause == IS_OLD && is_plain_v1)) {
+            return Err(refusal);
+        }
+
+        let vouches = |trusted: &CertificateDer<'_>| {
+            trusted == certificate || parse(trusted).is_ok_and(|authority| self.has_signed(&authority, &own))
+        };
+        if !self.trusted.iter().any(vouches) {
+            return Err(refusal);
+        }
+
+        let now = now.as_secs().cast_signed();
+        let flaw = if now < own.validity().not_before.timestamp() {
+            CertificateError::NotValidYet
+        } else if now > own.validity().not_after.timestamp() {
+            CertificateError::Expired
+        } else if !allows(&own, role) {
+            CertificateError::InvalidPurpose
+        } else if self.revoked.iter().any(|list| has_revoked(list, &own)) {
+            CertificateError::Revoked
+        } else {
+            return Ok(());
+        };
+        Err(flaw.into())
+    }
+
+    /// Whether `authority` has signed the certificate. A CA with name constraints is not supported.
+    fn has_signed(&self, authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+        let key = &authority.public_key().subject_public_key.data;
+        let content: &[u8] = certificate.tbs_certificate.as_ref();
+        let signature = &certificate.signature_value.data;
+        authority.subject().as_raw() == certificate.issuer().as_raw()
+            && authority.name_constraints().is_ok_and(|constraints| constraints.is_none())
+            && self.algorithms.all.iter().any(|it| it.verify_signature(key, content, signature).is_ok())
+    }
+}
+
+fn allows(certificate: &X509Certificate<'_>, role: Role) -> bool {
+    let Ok(usage) = certificate.extended_key_usage() else { return false };
+    usage.map(|usage| usage.value).is_none_or(|usage| match role {
+        Role::Server => usage.any || usage.server_auth,
+        Role::Client => usage.any || usage.client_auth,
+    })
+}
+
+fn has_revoked(list: &CertificateRevocationListDer<'_>, certificate: &X509Certificate<'_>) -> bool {
+    let serial = certificate.raw_serial();
+    CertificateRevocationList::from_der(list).is_ok_and(|(_, list)| {
+        list.issuer().as_raw() == certificate.issuer().as_raw()
+            && list.iter_revoked_certificates().any(|revoked| revoked.raw_serial() == serial)
+    })
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.servers.verify_server_cert(own, between, name, ocsp, now).or_else(|refusal| {
+            self.reconsider(refusal, own, Role::Server, now)?;
+            // Version 1 has no place for the names of hosts.
+            let parsed = ParsedCertificate::try_from(own).map_err(|_| CertificateError::NotValidForName)?;
+            verify_server_name(&parsed, name)?;
+            Ok(ServerCertVerified::assertion())
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.clients.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.clients.verify_client_cert(own, between, now).or_else(|refusal| {
+            self.reconsider(refusal, own, Role::Client, now)?;
+            Ok(ClientCertVerified::assertion())
+        })
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,97 @@
+//! `bellwether register`: keeps a key for as long as a command runs.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use bellwether_client::{Registration, Value};
+
+use crate::cli::Failure;
+use crate::cli::child::{self, Job, Signals};
+use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::formats::json;
+use crate::cli::ui::output;
+
+const EXAMPLES: &str = "\
+Examples:
+  bellwether register services/web/a '{\"port\": 80}' -- ./server    keep the key while the server runs
+  bellwether register services/web/a --string 10.0.0.1:80          keep it until Ctrl-C or SIGTERM
+
+Watchers see one put and one delete, and none of the renewals. If the key is lost, in an outage or because somebody \
+deletes it, the command goes on and the key is written again. The exit code is that of the command.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Register {
+    /// The key. Each process needs one of its own
+    key: String,
+
+    /// The value, in JSON
+    #[arg(allow_negative_numbers = true)]
+    value: String,
+
+    /// Store VALUE as a JSON string
+    #[arg(long, short = 's')]
+    string: bool,
+
+    /// If this process dies, the key is deleted after this time
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = endpoints::ttl)]
+    ttl: Duration,
+
+    /// The command and its arguments
+    #[arg(last = true)]
+    command: Vec<OsString>,
+
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Register {
+    pub fn run(self) -> Result<(), Failure> {
+        let (client, value) = (self.endpoints.client()?, self.value()?);
+        endpoints::run_to_the_end(async {
+            let mut signals = Signals::listen()?;
+            let registered = signals.or_end(client.register(&self.key, value, self.ttl)).await;
+            let mut registration = match registered.and_then(|registered| Ok(registered?)) {
+                Ok(registration) => registration,
+                Err(failure) => {
+                    // The lease may have been granted.
+                    client.settle().await;
+                    return Err(failure);
+                }
+            };
+            let end = tokio::select! {
+                end = self.work(&mut signals) => end,
+                never = report(&mut registration, &self.key) => match never {},
+            };
+            registration.end().await;
+            end
+        })
+    }
+
+    fn value(&self) -> Result<Value, Failure> {
+        if self.string {
+            return Ok(Value::string(&self.value));
+        }
+        let json = json::check(&self.value).map_err(|why| {
+            Failure::usage(format!("the value is not valid JSON: {why}")).hint("use --string to store text")
+        })?;
+        Ok(Value::Json(json.get().to_owned()))
+    }
+
+    async fn work(&self, signals: &mut Signals) -> Result<(), Failure> {
+        if self.command.is_empty() {
+            return Err(signals.until_end().await);
+        }
+        child::run_to_exit(Job::new(&self.command, Vec::new()), signals).await
+    }
+}
+
+async fn report(registration: &mut Registration, key: &str) -> Infallible {
+    loop {
+        match registration.changed().await {
+            Some(error) => output::note(format_args!("{key:?} is not registered: {error}; trying again")),
+            None => output::note(format_args!("{key:?} is registered again")),
+        }
+    }
+}
