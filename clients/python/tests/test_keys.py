@@ -130,12 +130,13 @@ def test_it_does_not_fail_over_to_a_stranger(cluster):
         assert client.get("a") == 1
 
 
-def test_a_forked_process_is_told_to_make_its_own_client(client):
+def test_a_forked_process_can_use_its_parents_client(client):
     def use():
-        with pytest.raises(bellwether.Error, match="fork"):
-            client.get("a")
+        assert [client.get("a") for _ in range(50)] == [1] * 50
 
+    client.put("a", 1)
     child = multiprocessing.get_context("fork").Process(target=use)
     child.start()
+    assert [client.get("b") for _ in range(50)] == [None] * 50
     child.join()
     assert child.exitcode == 0

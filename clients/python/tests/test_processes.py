@@ -207,6 +207,6 @@ def test_a_test_cluster_ignores_forks_and_the_variables_of_the_application(monke
 @pytest.mark.parametrize("kind", [bellwether.Client, bellwether.AsyncClient, bellwether.Lock])
 def test_help_shows_the_signatures_that_callers_use(kind):
     text = pydoc.render_doc(kind, renderer=pydoc.plaintext)
-    assert not any(word in text for word in ("Generator", "session", "place:", "list_keys"))
+    assert not any(word in text for word in ("Generator", "session", "(place", "list_keys"))
     signature = inspect.signature(kind.put)
     assert list(signature.parameters)[:3] == ["self", "key", "value"] and signature.return_annotation is int

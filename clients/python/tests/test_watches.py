@@ -77,7 +77,7 @@ def test_a_view_reports_an_exception_that_is_not_of_httpx_and_recovers(client, m
     view = client.view("c/")
     with monkeypatch.context() as patch:
         patch.setattr(httpx.Client, "send", lambda *_: 1 / 0)
-        assert "ZeroDivisionError" in str(eventually(lambda: view.error))
+        eventually(lambda: "ZeroDivisionError" in str(view.error))
     client.put("c/a", 1)
     eventually(lambda: view == {"a": 1} and view.error is None)
 

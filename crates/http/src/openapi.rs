@@ -170,7 +170,7 @@ pub fn txn_body() -> Value {
         conditions.push(form(&with_key(vec![(name, schema.clone())], "key"), std::slice::from_ref(&is)));
     }
     let mut operations = Vec::new();
-    let ttl = json!({"type": "string", "description": "A duration such as `30s` or `1h`"});
+    let ttl = json!({"type": "string", "pattern": "^([2-9]s|[1-9][0-9]{1,4}s|[1-9][0-9]{0,4}[mhd])$", "examples": ["30s"]});
     for value in values_in_body() {
         conditions.push(form(&with_key(value.clone(), "key"), std::slice::from_ref(&is)));
         let put = with_key(value, "put");
@@ -327,6 +327,7 @@ mod tests {
             }
             Some("integer") => json!(1),
             Some("boolean") => json!(true),
+            _ if schema["examples"].is_array() => schema["examples"][0].clone(),
             // A lease, text in base64, and a key.
             _ => json!("7f9a"),
         }
@@ -335,7 +336,7 @@ mod tests {
     #[test]
     fn each_form_of_a_transaction_is_read() {
         let body = txn_body();
-        for (list, count) in [("if", 8), ("then", 7), ("else", 7)] {
+        for (list, count) in [("if", 8), ("then", 10), ("else", 10)] {
             let forms = body["properties"][list]["items"]["anyOf"].as_array().expect("forms");
             assert_eq!(forms.len(), count);
             for form in forms {

@@ -95,7 +95,7 @@ pub struct Import {
     delete: bool,
 
     /// Let --delete remove keys from the whole store: --prefix '' --delete --all
-    #[arg(long, requires = "delete")]
+    #[arg(long, requires = "delete", conflicts_with = "etcd")]
     all: bool,
 
     /// Leave keys that were changed after this revision, such as that of an export
@@ -147,16 +147,13 @@ impl Import {
 
     /// An empty prefix is more often an unset variable than a wish.
     fn check_reach(&self) -> Result<(), Failure> {
-        let prefix = if self.etcd.is_some() { self.file.as_os_str() } else { self.prefix().as_ref() };
-        match (self.delete && prefix.is_empty(), self.all) {
+        match (self.delete && self.prefix.as_deref() == Some(""), self.all) {
             (true, false) => {
                 Err(Failure::usage("the prefix is empty, so --delete would remove all other keys and locks")
-                    .hint("to make the whole store equal to the source, add --all"))
+                    .hint("to make the whole store equal to the file, add --all"))
             }
-            (false, true) if prefix != "-" => {
-                Err(Failure::usage("--all is for the whole store, whatever the prefix")
-                    .hint("leave it out, or write --prefix '' --delete --all"))
-            }
+            (false, true) => Err(Failure::usage("--all is for the whole store, whatever the prefix")
+                .hint("leave it out, or write --prefix '' --delete --all")),
             _ => Ok(()),
         }
     }

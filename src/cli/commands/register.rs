@@ -14,8 +14,8 @@ use crate::cli::ui::output;
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether register services/web/a '{\"port\": 80}' -- ./server    keep the key while the server runs
-  bellwether register services/web/a --string 10.0.0.1:80          keep it until Ctrl-C or SIGTERM
+  bellwether register web/a '{\"port\": 80}' -- ./server    keep the key while the server runs
+  bellwether register web/a --string 10.0.0.1:80          keep it until Ctrl-C or SIGTERM
 
 Watchers see one put and one delete, and none of the renewals. If the key is lost, in an outage or because somebody \
 deletes it, the command goes on and the key is written again. The exit code is that of the command.";

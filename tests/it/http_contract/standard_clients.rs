@@ -95,7 +95,11 @@ async fn no_cache_may_answer_a_read_by_itself() {
     let others = [Request::get("/key/missing"), Request::get("/key/a").header("if-none-match", tag)];
     for request in reads.map(Request::get).chain(others) {
         let reply = node.ask(0, request).await;
-        assert_eq!(reply.header("cache-control"), Some("no-cache"), "{:?}", reply.headers);
+        assert!(
+            matches!(reply.header("cache-control"), Some("no-cache" | "no-store")),
+            "{:?}",
+            reply.headers
+        );
     }
 }
 

@@ -74,10 +74,14 @@ class _Driver:
         try:
             step = steps.send(None)
             while True:
-                if self._is_closed and not outlives_close:
-                    step = steps.throw(ClosedError("the client is closed"))
-                    continue
-                step = steps.send(await self._take(step))
+                try:
+                    if self._is_closed and not outlives_close:
+                        raise ClosedError("the client is closed")
+                    result = await self._take(step)
+                except Exception as error:  # noqa: BLE001 - steps in the background must get the chance to go on
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(result)
         except StopIteration as end:
             value: T = end.value
             return value

@@ -6,7 +6,7 @@ import threading
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Concatenate, ParamSpec, Protocol, TypeVar
 
 import httpx
 
@@ -68,15 +68,17 @@ class _Driver:
     def run(self, steps: Steps[T], cancelled: threading.Event | None = None) -> T:
         """`cancelled` ends pauses early. Steps that have one go on while the client is being closed."""
         self.follow_fork()
-        result: Any = None
         try:
             step = steps.send(None)
             while True:
-                if cancelled is None and self._closed.is_set():
-                    step = steps.throw(ClosedError("the client is closed"))
-                    continue
-                result = self._take(step, cancelled or self._closed)
-                step = steps.send(result)
+                try:
+                    if cancelled is None and self._closed.is_set():
+                        raise ClosedError("the client is closed")
+                    result = self._take(step, cancelled or self._closed)
+                except Exception as error:  # noqa: BLE001 - steps in the background must get the chance to go on
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(result)
         except StopIteration as end:
             value: T = end.value
             return value

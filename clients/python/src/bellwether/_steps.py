@@ -10,7 +10,7 @@ import httpx
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator["httpx.Request | Sleep | Job", Any, T]
-"""A request results in its response, or in the exception that prevented one."""
+"""A request results in its response, or in the network's error. Any other exception is raised in the steps."""
 
 
 @dataclass(frozen=True)
@@ -39,13 +39,17 @@ class Task(Protocol):
 
 def until(is_over: Callable[[], bool], steps: Steps[None]) -> Steps[None]:
     """Carries out the steps, but none after `is_over` holds."""
+    advance: Callable[[Any], httpx.Request | Sleep | Job] = steps.send
     result = None
     while not is_over():
         try:
-            step = steps.send(result)
+            step = advance(result)
         except StopIteration:
             return
-        result = yield step
+        try:
+            advance, result = steps.send, (yield step)
+        except Exception as error:  # noqa: BLE001 - it is passed on
+            advance, result = steps.throw, error
     steps.close()
 
 

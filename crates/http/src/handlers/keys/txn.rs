@@ -425,7 +425,8 @@ pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
 /// Whether a body is a valid transaction.
 #[cfg(test)]
 pub fn check(body: &Bytes) -> Result<(), ApiError> {
-    Asked::parse(body)?.txn().map(drop)
+    let asked = Asked::parse(body)?;
+    asked.txn().and(asked.ttls()).map(drop)
 }
 
 #[cfg(test)]
