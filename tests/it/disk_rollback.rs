@@ -9,7 +9,7 @@ use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready}
 use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, told};
 
 const WRITES: usize = 50;
-const FENCED: &str = "a data directory was rolled back";
+pub const FENCED: &str = "a data directory was rolled back";
 
 /// Makes a copy of a node's directory.
 pub fn keep_copy(cluster: &Cluster, i: usize) -> PathBuf {

@@ -1,6 +1,7 @@
 //! What a fleet of clients needs from the nodes: logins, restarts, heartbeats, and cursors that move on.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::json;
@@ -103,6 +104,32 @@ async fn heartbeats_leave_no_leases_behind() {
     cluster.put(0, "/key/b", "2").await.expect(200);
     wait_leases(&cluster, 2).await;
     cluster.get(0, "/key/c").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_attached_to_an_unused_lease_is_refused_or_stays() {
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let (leader, refused) = (cluster.wait_leader().await, AtomicU64::new(0));
+    // Each client keeps emptying and filling one lease, until the leader ends that in an empty moment.
+    let race = async |client: usize| {
+        while refused.load(Ordering::Relaxed) < 8 {
+            let granted = cluster.put(leader, &format!("/key/{client}?ttl=1h"), "1").await.expect(200).json();
+            let attach = format!("/key/{client}?lease={}", granted["lease"].as_str().expect("an id"));
+            loop {
+                // The key must still be there.
+                cluster.delete(leader, &format!("/key/{client}")).await.expect(200);
+                tokio::time::sleep(Duration::from_millis(client as u64 * 5)).await;
+                if cluster.put(leader, &attach, "1").await.status != 200 {
+                    refused.fetch_add(1, Ordering::Relaxed);
+                    break;
+                }
+                if refused.load(Ordering::Relaxed) >= 8 {
+                    return;
+                }
+            }
+        }
+    };
+    join_all((0..16).map(race)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

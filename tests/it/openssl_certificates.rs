@@ -51,7 +51,13 @@ async fn the_safe_ones_are_accepted_and_no_others() {
     openssl(dir, &format!("req -x509 {KEY} -subj /CN=ca -keyout forged-ca.key -out forged-ca.crt"));
     signed(dir, "forged", "forged-ca", 1);
 
-    let (cert, key, ca) = (file("node.crt"), file("node.key"), file("ca.crt"));
+    // It is trusted, but declared to be no CA. The empty configuration adds no second declaration.
+    self_signed(dir, "pinned", "-config /dev/null -addext basicConstraints=CA:FALSE");
+    signed(dir, "by-pinned", "pinned", 1);
+    let both = ["ca.crt", "pinned.crt"].map(|name| std::fs::read(dir.join(name)).expect("it exists"));
+    std::fs::write(dir.join("trusted.crt"), both.concat()).expect("written");
+
+    let (cert, key, ca) = (file("node.crt"), file("node.key"), file("trusted.crt"));
     let node = Cluster::new(1, &[("CERT_FILE", &cert), ("KEY_FILE", &key), ("TRUSTED_CA_FILE", &ca)]);
     node.spawn(0);
     let put = |host: &str, trusts: &str, shows: &str| {
@@ -78,7 +84,8 @@ async fn the_safe_ones_are_accepted_and_no_others() {
     })
     .await;
 
-    for refused in ["expired", "by-alice", "forged", "forged-ca"] {
+    assert!(put("127.0.0.1", "node.crt", "pinned").status.success());
+    for refused in ["expired", "by-pinned", "by-alice", "forged", "forged-ca"] {
         assert!(!put("127.0.0.1", "node.crt", refused).status.success(), "{refused}");
     }
     assert!(!put("127.0.0.1", "ca.crt", "alice").status.success(), "another CA than the node's");

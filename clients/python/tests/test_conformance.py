@@ -1,14 +1,15 @@
 """One script of faults for the command line, the Rust client and both Python clients.
 
 Each client holds a lock, a watch and a view. It prints `lock held`, `watch VALUE` and `view VALUE`, or one of these
-three names and `error`. After each fault, all twelve must be current within five seconds. Only a deleted lock key and a
-rollback may be reported as an error instead.
+three names and `error`. After each fault, all twelve must be current within five seconds. Only a paused node, a deleted
+lock key and a rollback may be reported as an error instead.
 
 `TEST_PREVIOUS_RELEASE` adds the rollback to that program. `tests/upgrade/run` sets it.
 """
 
 import json
 import os
+import signal
 import ssl
 import subprocess
 import sys
@@ -164,6 +165,15 @@ def compact(stage):
     stage.restart_all()
 
 
+def pause_each(stage):
+    """Every client is connected to one of them."""
+    for node in stage.nodes.values():
+        node.send_signal(signal.SIGSTOP)
+        stage.expect("a pause", others=("error",))
+        node.send_signal(signal.SIGCONT)
+        stage.await_ready()
+
+
 def renew_ca(stage):
     stage.cli("certs", "new")
     for name in CERTIFICATES:
@@ -183,7 +193,7 @@ def test_each_client_is_current_again_or_reports_an_error(stage):
     start_clients(stage)
     stage.expect("the start")
 
-    for fault in (Stage.restart_all, compact, renew_ca, outlive_tokens):
+    for fault in (Stage.restart_all, compact, pause_each, renew_ca, outlive_tokens):
         fault(stage)
         stage.expect(fault.__name__)
 

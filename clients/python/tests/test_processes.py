@@ -103,6 +103,26 @@ def test_a_child_has_its_parents_views_but_not_its_locks(client):
         assert client.get("me") == 1
 
 
+def test_a_callback_that_forks_does_not_run_in_its_child(client):
+    calls, ended = [], []
+
+    def child():
+        client.put("c/a", 2)
+        eventually(lambda: view["a"] == 2)
+        client.put("c/a", 3)
+        eventually(lambda: view["a"] == 3)
+        assert calls == [1]
+
+    def on_change(view):
+        calls.append(view["a"])
+        if calls == [1]:
+            ended.append(in_child(child))
+
+    view = client.view("c/", on_change=on_change)
+    client.put("c/a", 1)
+    eventually(lambda: ended)
+
+
 def test_an_asyncio_view_goes_on_in_the_next_loop_and_in_a_child(cluster, client):
     own = bellwether.AsyncClient()
     view = asyncio.run(own.view("c/"))
@@ -132,7 +152,7 @@ def test_closing_a_client_gives_up_everything(cluster, client):
     async def main():
         async with bellwether.AsyncClient() as own:
             await own.register("me", 1, ttl=600)
-            async with own.lock("job", ttl=600):
+            async with own.lock("job", ttl=600, cancel_on_loss=True):
                 await own.close()
 
     with pytest.raises(bellwether.LockLostError):
@@ -154,6 +174,10 @@ def test_a_registration_wakes_nobody_and_comes_back(cluster, client):
         cluster.cli("lease", "revoke", lease["lease"])
         assert next(changes).deleted and next(changes).value == 1
         eventually(lambda: registration.error is None)
+
+        with client.register("me", 2):
+            eventually(lambda: "somebody else" in str(registration.error))
+        eventually(lambda: client.get("me") == 1 and registration.error is None)
     assert client.list() == {}
 
 

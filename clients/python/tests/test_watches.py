@@ -1,6 +1,7 @@
 """Watches and views miss nothing."""
 
 import asyncio
+import threading
 from itertools import islice
 
 import bellwether
@@ -8,7 +9,7 @@ import httpx
 import pytest
 from bellwether import Op
 from support import kill_leader
-from testkit import eventually
+from testkit import DEADLINE_SECONDS, eventually
 
 
 def test_a_watch_and_a_view_go_on_through_failovers(cluster, client):
@@ -97,3 +98,32 @@ def test_an_observer_sees_each_leader(client):
     with client.elect("boss", "a") as leadership:
         assert next(leaders) == bellwether.Leader("a", leadership.token)
     assert next(leaders) is None
+
+
+def test_a_watch_that_is_read_with_short_timeouts_moves_on_and_reports_an_outage(cluster, client):
+    async def read_until(watch, condition):
+        while not condition():
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(watch), 0.3)
+
+    async def main():
+        async with bellwether.AsyncClient() as own:
+            watch = await own.watch("quiet/")
+            revision = client.put("other", 1)
+            await read_until(watch, lambda: watch.revision == revision)
+            for node in (1, 2, 3):
+                cluster.cli("node", "pause", f"node-{node}")
+            await read_until(watch, lambda: watch.error)
+
+    asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
+
+
+def test_a_slow_callback_runs_once_for_a_backlog(client):
+    sizes, may_return = [], threading.Event()
+    client.view("c/", on_change=lambda view: sizes.append(len(view)) or may_return.wait())
+    client.put("c/first", 0)
+    eventually(lambda: sizes)
+    for batch in range(20):
+        client.txn(then=[Op.put(f"c/{batch}/{number}", 0) for number in range(125)])
+    may_return.set()
+    assert eventually(lambda: sizes[1:]) == [2501]

@@ -1,11 +1,10 @@
 //! The handle to a cluster: its nodes, the user, and calls that go to nodes as they are.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Limited};
@@ -16,6 +15,7 @@ use crate::download::Download;
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
 use crate::one_cluster::Home;
+use crate::password::Password;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::token::Token;
 use crate::transport::{Ask, Authorization, SendError, Transport};
@@ -70,15 +70,12 @@ pub enum Login {
 
 impl Login {
     fn authorization(&self) -> Result<Authorization, Error> {
-        let (name, password) = match self {
-            Login::Password { name, password } => (name, password),
-            Login::Token(token) => return Ok(Authorization::Token(Arc::new(Token::new(token)?))),
-        };
-        let header =
-            HeaderValue::from_str(&format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))));
-        let mut header = header.map_err(|error| Error::invalid(error.to_string()))?;
-        header.set_sensitive(true);
-        Ok(Authorization::Password(header))
+        Ok(match self {
+            Login::Password { name, password } => {
+                Authorization::Password(Arc::new(Password::new(name, password)))
+            }
+            Login::Token(token) => Authorization::Token(Arc::new(Token::new(token)?)),
+        })
     }
 }
 
@@ -106,6 +103,13 @@ impl Client {
         let is_secure = endpoints.iter().any(|endpoint| endpoint.starts_with("https:"));
         let unused = Tls { trusts_anybody: true, ..Tls::default() };
         Self::to(endpoints, Transport::new(authorization, if is_secure { tls } else { &unused })?)
+    }
+
+    /// Reads the password of [`Login::Password`] from this file from now on, so that it can be rotated.
+    pub fn follow_password_file(&self, file: PathBuf) {
+        if let Some(Authorization::Password(password)) = &self.inner.transport.authorization {
+            *lock(&password.file) = Some(file);
+        }
     }
 
     /// Calls `save` with the old token and the new one whenever this client has exchanged its [`Login::Token`].
@@ -161,19 +165,28 @@ impl Client {
         self.request(Method::POST, path, body).await
     }
 
-    /// Sends a request with any method. Tries another node only if a node accepts no connection.
+    /// Sends a request with any method. Unless that is `GET`, tries another node only if a node accepts no connection.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
         let ask = Ask::json(method, path, body);
         self.check_endpoints().await?;
         let mut unreachable = Vec::new();
-        for endpoint in &self.inner.endpoints {
+        let mut unanswered = None;
+        for endpoint in self.responsive_first() {
             match self.send(endpoint, &ask, CALL_TIMEOUT).await {
                 Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
+                Err(error) if ask.method == Method::GET => unanswered = Some(error.why(endpoint)),
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
             }
         }
-        Err(Error::Unreachable { why: unreachable.join("; ") })
+        Err(unanswered
+            .map_or_else(|| Error::Unreachable { why: unreachable.join("; ") }, |why| Error::Timeout { why }))
+    }
+
+    /// All endpoints, from the one that is last known to have answered.
+    fn responsive_first(&self) -> impl Iterator<Item = &String> {
+        let endpoints = &self.inner.endpoints;
+        endpoints.iter().cycle().skip(self.inner.reader.load(Ordering::Relaxed)).take(endpoints.len())
     }
 
     /// Sends one request to one node, and returns the status and text of any reply. This is for tools that
@@ -195,7 +208,7 @@ impl Client {
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
         self.check_endpoints().await?;
         let (mut unreachable, mut refusal) = (Vec::new(), None);
-        for endpoint in &self.inner.endpoints {
+        for endpoint in self.responsive_first() {
             let response = match self.begin(endpoint, &Ask::get(path)).await {
                 Ok(response) => response,
                 Err(error) => {

@@ -410,7 +410,7 @@ impl Client {
     }
 
     /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
-    pub(crate) async fn until_deleted(&self, key: KeyRange) {
+    async fn until_deleted(&self, key: KeyRange) {
         while let Err(error) = self.watch_for_deletion(&key).await {
             sleep(if matches!(error, Error::Unauthenticated { .. }) { DENIED_PAUSE } else { PAUSE }).await;
         }

@@ -17,6 +17,7 @@ mod lease;
 mod lock_status;
 mod one_cluster;
 mod options;
+mod password;
 mod real_time;
 mod register;
 mod reply;

@@ -6,6 +6,7 @@
 //! another one refuses it, and counts as unreachable. If the whole cluster was replaced, the client follows.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
@@ -59,7 +60,9 @@ impl Client {
             });
         }
         // If nobody answers, the call itself says why.
-        if !survey.is_empty() {
+        if let Some(first) = self.inner.endpoints.iter().position(|endpoint| survey.contains_key(endpoint)) {
+            // A paused node would cost each kind of request its timeout.
+            self.inner.reader.store(first, Ordering::Relaxed);
             let home = clusters
                 .into_iter()
                 .next()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::{Client, Error, KeptLease, KeyRange, Ttl, Value, WriteOptions};
+use crate::{Client, Error, KeptLease, KeyRange, LeaseId, Ttl, Value, WriteOptions};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -71,9 +71,7 @@ impl Entry {
         loop {
             let loss = tokio::select! {
                 lost = lease.lost() => lost,
-                () = self.client.until_deleted(KeyRange::key(&self.key)) => {
-                    Error::Lost { why: "the key was deleted".to_owned() }
-                }
+                () = self.until_missing(lease.id(), &report) => Error::Lost { why: "the key was deleted".to_owned() },
             };
             report.send_replace(Some(loss));
 
@@ -81,13 +79,35 @@ impl Entry {
             lease = loop {
                 match self.write().await {
                     Ok(lease) => break lease,
-                    Err(error) => {
-                        report.send_if_modified(|known| known.replace(error.clone()) != Some(error))
-                    }
+                    Err(error) => tell(&report, Some(error)),
                 };
                 tokio::time::sleep(RETRY_INTERVAL).await;
             };
             report.send_replace(None);
         }
     }
+
+    /// Waits until the key does not exist. Somebody else who writes it is reported, but not fought.
+    async fn until_missing(&self, lease: LeaseId, report: &watch::Sender<Option<Error>>) {
+        let mut view = loop {
+            match self.client.view(&KeyRange::key(&self.key)).await {
+                Ok(view) => break view,
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        };
+        while let Some(entry) = view.get(&self.key) {
+            let conflict =
+                || Error::Conflict { message: "somebody else has written the key".to_owned(), hint: None };
+            tell(report, (entry.lease != Some(lease)).then(conflict));
+            // The renewals report what keeps this client from the cluster.
+            while view.changed().await.is_err() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Wakes the owner of the registration only if there is news.
+fn tell(report: &watch::Sender<Option<Error>>, error: Option<Error>) {
+    report.send_if_modified(|known| std::mem::replace(known, error.clone()) != error);
 }

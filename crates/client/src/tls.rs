@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use bellwether_x509::{Verifier, identity, verify_tls12_signature, verify_tls13_signature};
+use bellwether_x509::{DECRYPT_THE_KEY, Verifier, identity, verify_tls12_signature, verify_tls13_signature};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
@@ -49,7 +49,10 @@ impl Tls {
         };
         let Some((certificate, key)) = &self.certificate else { return Ok(config.with_no_client_auth()) };
         let chain = all_in(certificate)?;
-        let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, &error))?;
+        let private = PrivateKeyDer::from_pem_file(key).map_err(|error| match error {
+            pem::Error::NoItemsFound => unreadable(key, &DECRYPT_THE_KEY),
+            error => unreadable(key, &error),
+        })?;
         let identity =
             identity(chain, private, &provider).map_err(|error| bad(certificate.display(), &error))?;
         Ok(config.with_client_cert_resolver(identity))

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
 
 use crate::client::lock;
+use crate::password::Password;
 use crate::tls::Stamp;
 use crate::token::Token;
 use crate::{Error, Tls};
@@ -77,7 +78,7 @@ impl Ask {
 /// The credentials that are sent with each request.
 #[derive(Clone)]
 pub(crate) enum Authorization {
-    Password(HeaderValue),
+    Password(Arc<Password>),
     Token(Arc<Token>),
 }
 
@@ -143,9 +144,13 @@ impl Transport {
     /// Makes sure that the token, if there is one, is exchanged for a newer one in time.
     pub(crate) async fn keep_login(&self, endpoints: &[String]) {
         if let Some(Authorization::Token(token)) = &self.authorization {
-            let anonymous = Self { pool: self.pool.clone(), authorization: None, member: None };
-            token.keep_young(anonymous, endpoints).await;
+            token.keep_young(self.anonymous(), endpoints).await;
         }
+    }
+
+    /// The same connections without the login.
+    pub(crate) fn anonymous(&self) -> Self {
+        Self { pool: self.pool.clone(), authorization: None, member: None }
     }
 
     /// Sends `ask` to `node` (`http://host:port`) and reads the whole reply within `limit`.
@@ -166,7 +171,7 @@ impl Transport {
 
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {
         let credentials = self.authorization.as_ref().and_then(|authorization| match authorization {
-            Authorization::Password(header) => Some(header.clone()),
+            Authorization::Password(password) => Some(password.header()),
             Authorization::Token(token) => token.header(),
         });
         request.headers_mut().extend(credentials.map(|credentials| (header::AUTHORIZATION, credentials)));

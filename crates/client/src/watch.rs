@@ -13,7 +13,8 @@ use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
@@ -22,11 +23,15 @@ use crate::requests::Deadline;
 use crate::rows::Row;
 use crate::sse::{Event, Parser};
 use crate::target::Target;
-use crate::transport::{Ask, SendError, root_cause};
+use crate::transport::{Ask, SendError, Transport, root_cause};
 use crate::{Change, Client, Error, KeyRange, ReadOptions};
 
-/// A node sends at least an empty event every 10 s. A node that is silent for longer is paused or cut off.
+/// A node sends at least an empty event every 10 s. A node that is silent for longer has lost this connection.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
+/// A watch asks this often whether its node is still there.
+const PROBE_INTERVAL: Duration = Duration::from_millis(1500);
+/// The time for the answer to that question, unless the node has needed longer to begin the watch.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time in which a node must begin its reply. A node that is behind waits for the others.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the watch looks for a node that answers, if nothing else is said.
@@ -66,6 +71,8 @@ struct Stream {
     parser: Parser,
     opened_at: Instant,
     heard_at: Instant,
+    /// Ends when the node no longer answers. It runs by itself, because a caller may cancel each wait.
+    probing: JoinSet<()>,
 }
 
 /// A failure that another node may not have.
@@ -162,7 +169,8 @@ impl Watch {
                 Ok(event) => event,
                 Err(why) => {
                     if stream.opened_at.elapsed() > WORKED_AFTER {
-                        self.silence = None;
+                        // The node may have been gone for as long as it takes to notice that.
+                        self.silence = Some(Deadline::after(self.patience.saturating_sub(PROBE_TIMEOUT)));
                     }
                     self.leave(Error::Timeout { why }).await?;
                     continue;
@@ -217,7 +225,10 @@ impl Watch {
         // A cluster that was put back from a copy of its files has the same id, but lacks that revision.
         headers.extend(self.is_seen.then(|| ("last-event-id", self.revision.to_string())));
         let ask = Ask { headers, ..Ask::get(target.as_str()) };
-        let begun = timeout(BEGIN_TIMEOUT, self.client.begin(node, &ask));
+        // One paused node must not use up much more than the patience that is left.
+        let left = self.silence.as_ref().map_or(self.patience, Deadline::remaining);
+        let (asked_at, limit) = (Instant::now(), left.clamp(2 * PROBE_TIMEOUT, BEGIN_TIMEOUT));
+        let begun = timeout(limit, self.client.begin(node, &ask));
         let response = match begun.await.unwrap_or(Err(SendError::Late)) {
             Ok(response) => response,
             Err(error @ SendError::NotSent(_)) => {
@@ -228,8 +239,16 @@ impl Watch {
         let (head, body) = response.into_parts();
         if head.status.is_success() {
             self.cluster.learn(&head.headers);
-            let now = Instant::now();
-            return Ok(Ok(Stream { body, parser: Parser::default(), opened_at: now, heard_at: now }));
+            let (now, mut probing) = (Instant::now(), JoinSet::new());
+            let limit = PROBE_TIMEOUT.max(3 * (now - asked_at));
+            probing.spawn(until_unresponsive(self.client.inner.transport.anonymous(), node.clone(), limit));
+            return Ok(Ok(Stream {
+                body,
+                parser: Parser::default(),
+                opened_at: now,
+                heard_at: now,
+                probing,
+            }));
         }
         let body = timeout(BEGIN_TIMEOUT, Limited::new(body, MAX_REFUSAL_BYTES).collect()).await;
         let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
@@ -257,7 +276,10 @@ impl Stream {
             if let Some(event) = self.parser.next() {
                 return Ok(event);
             }
-            let frame = timeout_at(self.heard_at + LONGEST_SILENCE, self.body.frame()).await;
+            let frame = tokio::select! { biased;
+                frame = timeout_at(self.heard_at + LONGEST_SILENCE, self.body.frame()) => frame,
+                _ = self.probing.join_next() => return Err("the node does not answer".to_owned()),
+            };
             let frame = frame.map_err(|_| "the node is silent".to_owned())?;
             let frame = frame.ok_or_else(|| "the node has ended the watch".to_owned())?;
             let frame = frame.map_err(|error| format!("the connection broke: {}", root_cause(&error)))?;
@@ -267,6 +289,17 @@ impl Stream {
             {
                 return Err("an event is too long".to_owned());
             }
+        }
+    }
+}
+
+/// A paused node keeps its connections open, and would look like one on which nothing changes.
+async fn until_unresponsive(transport: Transport, node: String, limit: Duration) {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        // Any answer will do. A node that refuses new connections may still serve this one.
+        if let Err(SendError::Late) = transport.send(&node, &Ask::get("/livez"), limit).await {
+            return;
         }
     }
 }

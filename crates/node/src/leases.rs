@@ -16,7 +16,7 @@
 //!    The next leader continues from that time.
 //! 5. Any node can tell how much time is left: it takes the deadline from its store, and the time from
 //!    the leader together with the read index (`lease_clock_ms` in `reads.rs`).
-//! 6. The lease of a write with a time to live ends as soon as it has no keys, so heartbeats leave none behind.
+//! 6. The lease of a write with a time to live ends soon after its last key, so heartbeats leave none behind.
 //!
 //! Example: a lease of 10 s is granted when the clock shows 50 s, so its deadline is 60 s. With a
 //! grace period of 1 s, the leader ends the lease at 61 s.
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use crate::health::Health;
 use crate::lease_clock::LeaseClock;
 use crate::requests::{Outcome, Requests, Subject};
-use crate::writes::Writes;
+use crate::writes::{Retiring, Writes};
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
@@ -45,6 +45,8 @@ const LOOK: Duration = Duration::from_millis(200);
 /// After this time without a write, the leader writes the clock alone to the log. A change of
 /// leader can prolong a lease by this much.
 const TICK_EVERY_MS: u64 = 2_000;
+/// Unused leases are ended this often, so that many heartbeats share the two entries that it takes.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Leases that one command ends at most, so that no log entry takes long to apply.
 const MAX_EXPIRED_AT_ONCE: usize = 256;
 /// Timeout of one command of the leader. The next look shows whether the command was applied.
@@ -73,14 +75,6 @@ impl Duty {
         }
     }
 
-    /// Leases that are over come first, because somebody may wait for their keys to go.
-    fn or_end_unused(self, ids: Vec<i64>) -> Self {
-        if matches!(self, Duty::Expire(_)) || ids.is_empty() {
-            return self;
-        }
-        Duty::Expire(LeaseExpire { ids, until_ms: u64::MAX })
-    }
-
     fn command(self) -> Option<Op> {
         match self {
             Duty::None => None,
@@ -102,34 +96,64 @@ pub struct Leases {
 
 impl Leases {
     pub async fn look_after(self) {
-        let mut ticks = self.consensus.ticks(LOOK);
+        let (mut ticks, mut swept_at) = (self.consensus.ticks(LOOK), Instant::now());
         loop {
             ticks.tick().await;
-            while self.do_duty().await {}
+            let mut has_unused = swept_at.elapsed() >= SWEEP_INTERVAL;
+            if has_unused {
+                swept_at = Instant::now();
+            }
+            // Leases that are over come first, because somebody may wait for their keys to go.
+            loop {
+                while self.do_duty().await {}
+                has_unused = has_unused && self.end_unused().await;
+                if !has_unused {
+                    break;
+                }
+            }
         }
+    }
+
+    /// The lease clock, if this node must look after the leases now.
+    fn clock_if_responsible(&self) -> Option<u64> {
+        let (leads, clock_ms) = self.clock.look();
+        let is_able = !self.health.is_draining() && !self.health.is_in_alarm() && self.health.is_open();
+        (leads && is_able).then_some(clock_ms)
+    }
+
+    /// Ends implicit leases that have lost their keys, in the steps of [`Retiring`]. That deletes nothing, so it is not
+    /// in the audit log. Returns true if there may be more.
+    async fn end_unused(&self) -> bool {
+        let mut ids = self.store.unused_leases(MAX_EXPIRED_AT_ONCE);
+        if ids.is_empty() || self.clock_if_responsible().is_none() {
+            return false;
+        }
+        let (is_full, timeout) =
+            (ids.len() == MAX_EXPIRED_AT_ONCE, self.consensus.timing().allow(WRITE_TIMEOUT, 2));
+
+        self.writes.retiring.mark(self.consensus.term(), &ids);
+        if self.writes.submit_as_leader(Op::LeaseTick(LeaseTick {}), timeout).await.is_err() {
+            return false;
+        }
+        ids.retain(|id| self.store.lease_keys(*id, None, 1).is_empty());
+        self.writes.retiring.confirm(&ids);
+        self.writes.submit_as_leader(Retiring::command(ids), timeout).await.is_ok() && is_full
     }
 
     /// Returns true if there may be more to do at once.
     async fn do_duty(&self) -> bool {
-        let (leads, clock_ms) = self.clock.look();
-        if !leads || self.health.is_draining() || self.health.is_in_alarm() || !self.health.is_open() {
-            return false;
-        }
+        let Some(clock_ms) = self.clock_if_responsible() else { return false };
         let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
         let written_ms = self.store.lease_clock_ms();
         // The answer to a keep-alive can be on its way for that long without the election of another leader.
         let grace = self.consensus.timing().lease();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms)
-            .or_end_unused(self.store.unused_leases(MAX_EXPIRED_AT_ONCE));
+        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = duty.command() else { return false };
         let (began, timeout) = (Instant::now(), self.consensus.timing().allow(WRITE_TIMEOUT, 2));
         let written = self.writes.submit_as_leader(op.clone(), timeout).await;
-        // The end of unused leases deletes nothing, and would add a line to the audit log for each heartbeat.
-        if let Op::LeaseExpire(expire) = op
-            && expire.until_ms != u64::MAX
-        {
+        if let Op::LeaseExpire(expire) = op {
             self.note_expiry(expire, began, &written);
         }
         // If the write fails, the next look finds the same work.

@@ -26,6 +26,9 @@ pub use verifier::Verifier;
 pub const NAME_THE_HOSTS: &str = "a node's certificate must list its hosts in subjectAltName, because the common name \
     does not count. Make one with `bellwether certs`, or give openssl `-addext subjectAltName=DNS:HOST,IP:ADDRESS` \
     (and `-copy_extensions copy` where it signs the request)";
+/// Advice for a file in which no private key was found.
+pub const DECRYPT_THE_KEY: &str =
+    "a key must be in PEM, and without a passphrase, which `openssl pkey` removes";
 const SIGN_DIRECTLY: &str = "such a certificate must be in the file of trusted CAs, or be signed directly by one of them. \
     `bellwether certs` makes a CA and its certificates";
 const ALLOW_BOTH_USES: &str = "a node is both server and client of the others, so give its certificate \

@@ -34,6 +34,8 @@ pub struct Verifier {
     servers: Arc<WebPkiServerVerifier>,
     clients: Arc<dyn ClientCertVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    /// Those of `trusted` that are declared to be no CA.
+    pinned: Vec<CertificateDer<'static>>,
     revoked: Vec<CertificateRevocationListDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -61,13 +63,25 @@ impl Verifier {
             .allow_unknown_revocation_status()
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(Self {
-            servers,
-            clients,
-            trusted,
-            revoked,
-            algorithms: provider.signature_verification_algorithms,
-        })
+        let pinned = trusted.iter().filter(|it| is_no_ca(it)).cloned().collect();
+        let algorithms = provider.signature_verification_algorithms;
+        Ok(Self { servers, clients, trusted, pinned, revoked, algorithms })
+    }
+
+    /// A trusted certificate that is declared to be no CA vouches only for itself. webpki would let it sign others.
+    fn refuse_issued_by_pinned(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+    ) -> Result<(), Error> {
+        for pinned in &self.pinned {
+            let pinned = parse(pinned)?;
+            let mut others = between.iter().chain([own]).filter(|it| !self.trusted.contains(it));
+            if others.any(|it| parse(it).is_ok_and(|it| self.has_signed(&pinned, &it))) {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+        }
+        Ok(())
     }
 
     /// Judges a certificate again if webpki has refused it only for its kind. Otherwise returns `refusal`.
@@ -88,7 +102,11 @@ impl Verifier {
         }
 
         let vouches = |trusted: &CertificateDer<'_>| {
-            trusted == certificate || parse(trusted).is_ok_and(|authority| self.has_signed(&authority, &own))
+            // Name constraints are not supported here.
+            let is_unconstrained =
+                |it: &X509Certificate<'_>| it.name_constraints().is_ok_and(|it| it.is_none());
+            trusted == certificate
+                || parse(trusted).is_ok_and(|it| is_unconstrained(&it) && self.has_signed(&it, &own))
         };
         if !self.trusted.iter().any(vouches) {
             return Err(refusal);
@@ -109,15 +127,19 @@ impl Verifier {
         Err(flaw.into())
     }
 
-    /// Whether `authority` has signed the certificate. A CA with name constraints is not supported.
+    /// Whether `authority` has signed the certificate.
     fn has_signed(&self, authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
         let key = &authority.public_key().subject_public_key.data;
         let content: &[u8] = certificate.tbs_certificate.as_ref();
         let signature = &certificate.signature_value.data;
         authority.subject().as_raw() == certificate.issuer().as_raw()
-            && authority.name_constraints().is_ok_and(|constraints| constraints.is_none())
             && self.algorithms.all.iter().any(|it| it.verify_signature(key, content, signature).is_ok())
     }
+}
+
+fn is_no_ca(certificate: &CertificateDer<'_>) -> bool {
+    let Ok(parsed) = parse(certificate) else { return false };
+    parsed.basic_constraints().is_ok_and(|constraints| constraints.is_some_and(|it| !it.value.ca))
 }
 
 fn allows(certificate: &X509Certificate<'_>, role: Role) -> bool {
@@ -145,6 +167,7 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.refuse_issued_by_pinned(own, between)?;
         self.servers.verify_server_cert(own, between, name, ocsp, now).or_else(|refusal| {
             self.reconsider(refusal, own, Role::Server, now)?;
             // Version 1 has no place for the names of hosts.
@@ -188,6 +211,7 @@ impl ClientCertVerifier for Verifier {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.refuse_issued_by_pinned(own, between)?;
         self.clients.verify_client_cert(own, between, now).or_else(|refusal| {
             self.reconsider(refusal, own, Role::Client, now)?;
             Ok(ClientCertVerified::assertion())

@@ -90,7 +90,7 @@ impl Register {
 async fn report(registration: &mut Registration, key: &str) -> Infallible {
     loop {
         match registration.changed().await {
-            Some(error) => output::note(format_args!("{key:?} is not registered: {error}; trying again")),
+            Some(error) => output::note(format_args!("{key:?} is not registered: {error}")),
             None => output::note(format_args!("{key:?} is registered again")),
         }
     }

@@ -84,6 +84,8 @@ pub struct Access {
     pub urls: Vec<String>,
     /// The user's name and password.
     pub password: Option<(String, String)>,
+    /// The file from which that password is, if it can be read again.
+    pub password_file: Option<PathBuf>,
     /// The token of an earlier login.
     pub token: Option<String>,
     pub tls: Tls,
@@ -94,6 +96,7 @@ impl Access {
         let token = || self.token.clone().map(Login::Token);
         let password = self.password.clone().map(|(name, password)| Login::Password { name, password });
         let client = Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?;
+        self.password_file.iter().for_each(|file| client.follow_password_file(file.clone()));
         let urls = self.urls.clone();
         // If the new token cannot be saved, the old one is valid as long as it would have been.
         client.on_token_renewal(move |old, new| drop(Logins::renew(&urls, old, new)));
@@ -142,7 +145,8 @@ impl Identity {
             }
             (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
         }
-        Ok(Access { urls, password, token, tls })
+        let password_file = file.filter(|file| file.as_os_str() != "-");
+        Ok(Access { urls, password, password_file, token, tls })
     }
 
     /// The URLs of the nodes, the way to connect to them, and the context that says who the user is there.

@@ -33,6 +33,7 @@ use serde_json::value::RawValue;
 
 pub use self::losses::Losses;
 use self::nested::{Lines, Nested, Style};
+pub use self::yaml_documents::notes as notes_on_yaml;
 use crate::cli::Failure;
 use bellwether_http::routes::params::MAX_ROWS;
 
@@ -294,11 +295,16 @@ fn typed(text: &str) -> Value {
 
 /// Whether this is a number that a program will not print as it is written, such as `3.10`, `12e3456` or an id with 20
 /// digits. Most programs read numbers as floating point.
-pub fn is_inexact(value: &Value) -> bool {
+fn is_inexact(value: &Value) -> bool {
+    /// Python prints smaller ones with an exponent.
+    const MIN_PLAIN: f64 = 0.0001;
     const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
     let Value::Json(text) = value else { return false };
-    let is_exact =
-        |number: f64| number.abs() <= MAX_EXACT_INTEGER && number.to_string() == *text && text != "-0";
+    let is_exact = |number: f64| {
+        (number == 0.0 || (MIN_PLAIN..=MAX_EXACT_INTEGER).contains(&number.abs()))
+            && number.to_string() == *text
+            && text != "-0"
+    };
     text.parse().is_ok_and(|number| !is_exact(number))
 }
 
@@ -418,9 +424,17 @@ mod tests {
     fn text_is_a_number_only_if_it_comes_back_as_written() {
         for format in [FileFormat::Env, FileFormat::DockerEnv, FileFormat::Properties] {
             let value = |text: &str| read_back(format, false, &format!("A={text}"))["A"].clone();
-            for text in
-                ["3.10", "1.0", "12e3456", "1e3", "-0", "007", "9007199254740993", "1234567890123456789"]
-            {
+            for text in [
+                "3.10",
+                "1.0",
+                "12e3456",
+                "1e3",
+                "0.00001",
+                "-0",
+                "007",
+                "9007199254740993",
+                "1234567890123456789",
+            ] {
                 assert_eq!(value(text), Value::string(text));
             }
             for json in ["0", "-5", "8080", "0.25", "3.1", "true", "null"] {

@@ -4,7 +4,7 @@ use bellwether_client::Value;
 use saphyr_parser::{ScalarStyle, ScanError, Tag};
 
 use super::json::{self, Part};
-use super::unquoted;
+use super::{is_inexact, unquoted};
 use crate::cli::ui::output;
 
 /// Words that some programs do not read as text.
@@ -136,6 +136,24 @@ pub fn plain(text: &str) -> Value {
         "" | "~" | "Null" | "NULL" => unquoted("null"),
         "True" | "TRUE" | "False" | "FALSE" => unquoted(&text.to_ascii_lowercase()),
         text => unquoted(text),
+    }
+}
+
+/// Why a value without quotes may not mean what its author thinks, as the rest of a sentence about it.
+pub fn doubt(text: &str) -> Option<&'static str> {
+    let is_octal =
+        text.len() > 1 && text.starts_with('0') && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'));
+    // `1.0` is no id.
+    if is_inexact(&plain(text)) && !text.trim_end_matches('0').ends_with('.') {
+        Some("is a number in YAML, and programs may read other digits. Put quotes around a version or an id")
+    } else if ["yes", "no", "on", "off"].iter().any(|word| word.eq_ignore_ascii_case(text)) {
+        Some("is stored as text, although Helm and PyYAML read a boolean. Write true or false, or use quotes")
+    } else if is_octal {
+        Some(
+            "is stored as text, although Helm and PyYAML read an octal number. Write it in decimal, or use quotes",
+        )
+    } else {
+        None
     }
 }
 

@@ -9,12 +9,23 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
 use super::nested::{Lines, fields_of, twice};
 use super::{json, no_such_document, yaml};
+use crate::cli::ui::output;
 
 /// The most text that anchors and aliases may copy. Each level of aliases can multiply the size of a file.
 const MAX_COPIED_BYTES: usize = 32 << 20;
 
 /// `chosen` counts the documents that are not empty, from 1. Without it, the file must have only one.
 pub fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), String> {
+    let Converter { json, lines, .. } = convert(text, chosen)?;
+    Ok((json, lines))
+}
+
+/// A sentence for the first value of each kind that may not mean what its author thinks.
+pub fn notes(text: &str, chosen: Option<usize>) -> Vec<String> {
+    convert(text, chosen).map(|converter| converter.notes.into_values().collect()).unwrap_or_default()
+}
+
+fn convert(text: &str, chosen: Option<usize>) -> Result<Converter, String> {
     let mut documents = documents_in(text)?;
     if let (None, Some(second)) = (chosen, documents.get(1)) {
         return Err(format!(
@@ -27,7 +38,9 @@ pub fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), Str
         Some(number) if number > documents.len() => return Err(no_such_document(number, documents.len())),
         Some(number) => documents.swap_remove(number - 1),
         // A file with nothing but comments has no keys.
-        None if documents.is_empty() => return Ok(("{}".to_owned(), Lines::default())),
+        None if documents.is_empty() => {
+            return Ok(Converter { json: "{}".to_owned(), ..Converter::default() });
+        }
         None => documents.swap_remove(0),
     };
 
@@ -36,7 +49,7 @@ pub fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), Str
         let line = span.start.line();
         converter.add(event, line).map_err(|why| format!("line {line}: {why}"))?;
     }
-    Ok((converter.json, converter.lines))
+    Ok(converter)
 }
 
 /// The events of each document that has a content.
@@ -49,11 +62,25 @@ fn documents_in(text: &str) -> Result<Vec<Vec<(Event<'_>, Span)>>, String> {
             event => documents.last_mut().expect("content is in a document").push(event),
         }
     }
+    documents.last_mut().into_iter().for_each(|events| end_without_line_feed(text, events));
     documents.retain(|events| match &events[1..] {
         [(Event::Scalar(text, ScalarStyle::Plain, ..), _)] => yaml::plain(text).as_bytes() != b"null",
         content => !content.is_empty(),
     });
     Ok(documents)
+}
+
+/// The parser ends a block such as `|` with a line feed even if the file ends without one. Other programs do not.
+fn end_without_line_feed(file: &str, events: &mut [(Event<'_>, Span)]) {
+    let last_line = file.rsplit(['\n', '\r']).next().unwrap_or_default().trim_start();
+    let mut content =
+        events.iter_mut().rev().filter(|(it, _)| !matches!(it, Event::MappingEnd | Event::SequenceEnd));
+    if let Some((Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, ..), _)) = content.next()
+        && !last_line.is_empty()
+        && text.strip_suffix('\n').is_some_and(|rest| rest.ends_with(last_line))
+    {
+        text.to_mut().pop();
+    }
 }
 
 /// An array or object that has begun.
@@ -81,6 +108,8 @@ struct Converter {
     open: Vec<Open>,
     anchors: BTreeMap<usize, String>,
     copied_bytes: usize,
+    /// By their advice.
+    notes: BTreeMap<&'static str, String>,
 }
 
 impl Converter {
@@ -91,6 +120,12 @@ impl Converter {
             Event::DocumentStart(_) => Ok(()),
             event if is_name => self.add_name(event, line),
             Event::Scalar(text, style, anchor, tag) => {
+                if let Some(doubt) =
+                    yaml::doubt(&text).filter(|_| style == ScalarStyle::Plain && tag.is_none())
+                {
+                    let note = || format!("line {line}: {} {doubt}", output::excerpt(&text));
+                    self.notes.entry(doubt).or_insert_with(note);
+                }
                 let start = self.write(&yaml::scalar(&text, style, tag.as_deref())?.to_json().0, line);
                 self.complete(start, anchor)
             }
@@ -194,7 +229,8 @@ impl Converter {
             return Err("<< takes an object such as *defaults, or a list of them".to_owned());
         }
         let open = self.innermost();
-        open.merged.extend(objects);
+        // Of two merge keys, other programs let the later one win.
+        open.merged.splice(..0, objects);
         open.is_merging = false;
         Ok(())
     }
@@ -232,6 +268,7 @@ mod tests {
             ("b: {q: 3, <<: [{q: 4, r: 5}, {r: 6, s: 7}]}", r#"{"b":{"q":3,"r":5,"s":7}}"#),
             ("<<: &x {<<: {p: 1}}\nb: *x", r#"{"b":{"p":1},"p":1}"#),
             ("a: &x k\n*x : 1", r#"{"a":"k","k":1}"#),
+            ("<<: {p: 1}\n<<: {p: 2}", r#"{"p":2}"#),
             ("\"<<\": 1", r#"{"<<":1}"#),
         ] {
             assert_eq!(to_json(yaml, None).as_deref(), Ok(json), "{yaml}");
@@ -239,6 +276,29 @@ mod tests {
         for bad in ["<<: 1", "<<: [[]]", "a: &x [*x]", "a: &x {}\n*x : 1"] {
             assert!(to_json(bad, None).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_block_ends_as_the_file_does() {
+        for (yaml, json) in [
+            ("a: |\n  b", "b"),
+            ("a: |\n  b\n", "b\\n"),
+            ("a: |\n  b\n# c", "b\\n"),
+            ("a: >\n  b\n  c", "b c"),
+        ] {
+            assert_eq!(to_json(yaml, None), Ok(format!("{{\"a\":\"{json}\"}}")));
+        }
+    }
+
+    #[test]
+    fn values_that_programs_read_in_another_way_get_a_note() {
+        let notes = super::notes("on: [3.10, 3.20]\nb: no\nc: 0644\n", None).join("\n");
+        assert!(
+            ["line 1: 3.10", "line 2: no", "line 3: 0644"].iter().all(|it| notes.contains(it)),
+            "{notes}"
+        );
+        assert!(!notes.contains("3.20"), "{notes}");
+        assert_eq!(super::notes("on: ['3.10', 1.0, 'no', !!str 0644, 0, 0.5, 089]", None), [""; 0]);
     }
 
     #[test]

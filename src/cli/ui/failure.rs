@@ -144,6 +144,11 @@ impl From<Error> for Failure {
                     "set the CA of the nodes with --cacert, and your own certificate with --cert and --key";
                 (Exit::Error, Some(hint))
             }
+            // With TLS 1.3, a client learns of the refusal only after it has sent its request.
+            Error::NoLeader { why } if why.contains("fatal alert") => (
+                Exit::NoLeader,
+                Some("the nodes refuse your certificate; set one of their CA with --cert and --key"),
+            ),
             // This is what rustls calls a reply in plaintext.
             Error::Unreachable { why } if why.contains("InvalidContentType") => (
                 Exit::Error,

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::disk_faults;
-use crate::disk_rollback::{keep_copy, put_back};
+use crate::disk_rollback::{FENCED, keep_copy, put_back};
+use crate::support::advice::wait_unready;
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
 };
@@ -229,9 +230,11 @@ impl Episode {
             cluster.start(witness).await;
         }
         cluster.spawn(victim);
+        // The copy stays out of consensus, and ends once the cluster works without it.
+        wait_unready(&cluster, victim, FENCED).await;
+        cluster.start(other).await;
         assert_eq!(cluster.wait_exit(victim).await, Some(1), "an older copy was taken for the node");
         cluster.wipe(victim);
-        cluster.start(other).await;
         cluster.start(victim).await;
     }
 

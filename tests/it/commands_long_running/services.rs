@@ -5,7 +5,8 @@ use serde_json::{Value as Json, json};
 
 use super::{run, start};
 use crate::support::child::{end, lines, next, signal};
-use crate::support::{Cluster, Request};
+use crate::support::{Cluster, Request, as_user};
+use crate::users::{ask_everybody, call};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registration_lives_as_long_as_its_command() {
@@ -76,4 +77,35 @@ async fn a_burst_of_changes_causes_one_reload() {
         cluster.put(0, &format!("/key/c/{number}"), "0").await.expect(200);
     }
     assert_eq!([next(&mut reloads).await, next(&mut versions).await], ["5", "6"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_follows_its_rotated_password_file() {
+    let (cluster, dir) = (Cluster::started(1, &[]).await, tempfile::tempdir().expect("a directory"));
+    ask_everybody(&cluster, &[("app", "READWRITE", "a", "b")]).await;
+    let file = dir.path().join("password");
+    std::fs::write(&file, "app\n").expect("written");
+    let _service = start(
+        &cluster,
+        &["register", "a", "1", "--user=app", "--password-file", file.to_str().expect("text")],
+    );
+    cluster.ask_until(0, as_user(Request::get("/key/a"), "root"), 200).await;
+
+    call(&cluster, 0, "root", "auth/user/changepw", json!({"name": "app", "password": "new"}))
+        .await
+        .expect(200);
+    std::fs::write(&file, "new\n").expect("written");
+    cluster.ask(0, as_user(Request::delete("/key/a"), "root")).await.expect(200);
+    cluster.ask_until(0, as_user(Request::get("/key/a"), "root"), 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_are_read_from_another_node_if_the_first_is_paused() {
+    let cluster = Cluster::started(3, &[]).await;
+    cluster.wait_leader().await;
+    cluster.pause(0);
+    cluster.wait_leader_among(&[1, 2]).await;
+    for command in [["lock", "--list"], ["user", "list"]] {
+        assert_eq!(run(&cluster, &command).await.0, Some(0), "{command:?}");
+    }
 }

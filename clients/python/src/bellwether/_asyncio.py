@@ -53,7 +53,7 @@ class _Task:
             # A view may be closed from any thread.
             loop.call_soon_threadsafe(self.running.cancel)
 
-    def resume(self) -> bool:
+    def resume(self, is_ready: Callable[[], bool] = lambda: True) -> bool:
         self._driver.follow_loop()
         return not self._is_cancelled
 
@@ -130,6 +130,15 @@ class _Driver:
     async def close(self) -> None:
         self.follow_loop()
         self._is_closed = True
+        closing = asyncio.create_task(self._end_jobs())
+        try:
+            await asyncio.shield(closing)
+        except asyncio.CancelledError:
+            # Giving up a lock may cancel this very task. The lock must be released all the same.
+            await asyncio.shield(closing)
+            raise
+
+    async def _end_jobs(self) -> None:
         tasks = self.tasks.copy()
         for task in tasks:
             task.cancel()

@@ -3,6 +3,7 @@
 import atexit
 import os
 import threading
+import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -13,7 +14,7 @@ import httpx
 from . import _keys, _locks, _register, _settings, _view, _watch
 from ._errors import ClosedError
 from ._session import Session
-from ._steps import Job, Sleep, Steps, T, describe, until
+from ._steps import Job, Sleep, Steps, T, describe, now, until
 from ._tls import File
 from ._values import Change, Leader
 
@@ -22,6 +23,9 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
+
+# The time for which the first reads in a new process wait for a view that is stale.
+CATCH_UP_SECONDS = 1.0
 
 
 class _Task:
@@ -49,8 +53,11 @@ class _Task:
         self._driver.tasks.discard(self)
         self._cancelled.set()
 
-    def resume(self) -> bool:
+    def resume(self, is_ready: Callable[[], bool] = lambda: True) -> bool:
         self._driver.follow_fork()
+        # uWSGI forks without telling Python, so a worker's first request may be the first to notice.
+        while now() < self._driver.adopted_at + CATCH_UP_SECONDS and not is_ready():
+            time.sleep(0.005)
         return not self._cancelled.is_set()
 
 
@@ -62,6 +69,7 @@ class _Driver:
         self._process = os.getpid()
         # Has the id of each process that has begun to use this driver. `setdefault` decides between its threads.
         self._adopters: dict[int, object] = {}
+        self.adopted_at = -CATCH_UP_SECONDS
         self.tasks: set[_Task] = set()
         _DRIVERS.add(self)
 
@@ -107,14 +115,14 @@ class _Driver:
         if self._adopters.setdefault(process, ticket) is not ticket:
             # Another thread is doing this, and the parent's connections must not be used meanwhile.
             while self._process != process:
-                threading.Event().wait(0.001)
+                time.sleep(0.001)
             return
 
         # Both processes would read from the same connections, and get each other's responses.
         _INHERITED.append(self._http)
         self._http, self._closed = httpx.Client(**self._options), threading.Event()
         inherited, self.tasks = [task for task in self.tasks if task.job.is_inherited], set()
-        self._process = process
+        self.adopted_at, self._process = now(), process
         for task in inherited:
             task.start()
 

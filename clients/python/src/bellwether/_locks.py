@@ -30,13 +30,13 @@ from ._errors import (
     RefusedError,
     UnavailableError,
 )
-from ._freshness import log
+from ._freshness import POLL_SECONDS, log
 from ._keys import raw_txn, result_of
 from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
 from ._session import Call, Session, parse
 from ._steps import Job, Sleep, Steps, Task, now
 from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
-from ._watch import POLL_SECONDS, Cursor
+from ._watch import Cursor
 
 # The longest name and label that the other clients accept.
 MAX_NAME_BYTES, MAX_LABEL_BYTES = 255, 256

@@ -7,13 +7,13 @@ has deleted it, it is written again.
 import os
 
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
-from ._freshness import as_error, log
+from ._freshness import POLL_SECONDS, as_error, log
 from ._keys import raw_txn
 from ._leases import check_ttl, grant, revoke
 from ._session import Call, Session
 from ._steps import Job, Sleep, Steps, Task, now
 from ._values import Op, to_fields
-from ._watch import POLL_SECONDS, Cursor
+from ._watch import Cursor
 
 RETRY_SECONDS = 0.5
 
@@ -28,6 +28,7 @@ class Presence:
         self._renewed_at = 0.0
         # Watches the key. `None` while it is not known to exist.
         self._cursor: Cursor | None = None
+        self._is_overwritten = False
         self._failure: Error | None = None
         self._task: Task | None = None
 
@@ -36,6 +37,8 @@ class Presence:
             return Error("the registration belongs to the process before the fork")
         if self._task and not self._task.resume():
             return ClosedError("the registration is closed")
+        if self._cursor and self._is_overwritten:
+            return Error(f"somebody else has written {self._key}")
         if self._cursor and now() < self._renewed_at + self._ttl:
             return None
         return self._failure or UnavailableError(f"{self._key} may be missing, and is about to be written again")
@@ -65,7 +68,7 @@ class Presence:
             self._renewed_at = asked_at
         put = Op({"put": self._key, "lease": self._lease, **self._fields})
         reply = yield from raw_txn(self._session, [], [put], [], is_harmless=True)
-        self._cursor = Cursor(self._session, {"key": self._key}, reply["revision"])
+        self._cursor, self._is_overwritten = Cursor(self._session, {"key": self._key}, reply["revision"]), False
 
     def _keep(self) -> Steps[None]:
         while True:
@@ -94,6 +97,8 @@ class Presence:
             changes = yield from self._cursor.poll(min(until_renewal, POLL_SECONDS), period)
             if changes and changes[-1].deleted:
                 self._cursor = None
+            # Two processes with one key must not fight for it. This one takes it back when the other has gone.
+            self._is_overwritten |= bool(changes)
 
 
 class RegistrationState:

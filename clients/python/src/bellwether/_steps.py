@@ -33,8 +33,11 @@ class Job:
 class Task(Protocol):
     def cancel(self) -> None: ...
 
-    def resume(self) -> bool:
-        """Starts the job again if a fork has left it behind. Returns False if it was cancelled."""
+    def resume(self, is_ready: Callable[[], bool] = lambda: True) -> bool:
+        """Starts the job again if a fork has left it behind. Returns False if it was cancelled.
+
+        Just after such a start, a blocking client waits a moment for `is_ready`.
+        """
 
 
 def until(is_over: Callable[[], bool], steps: Steps[None]) -> Steps[None]:

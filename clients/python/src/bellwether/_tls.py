@@ -37,13 +37,14 @@ class ReloadingContext(ssl.SSLContext):
                 self._loaded = stamp, self._load()
         return self._loaded[1]
 
-    def _stamp(self) -> list[tuple[int, int]]:
+    def _stamp(self) -> list[object]:
         """Changes whenever one of the files does. A pipe can be read only once, so it never does."""
         try:
             states = [file.stat() for file in self._files if file and file.is_file()]
         except OSError:
             return []
-        return [(state.st_mtime_ns, state.st_size) for state in states]
+        # gevent replaces the class in a worker, after which a context of the old one no longer works.
+        return [ssl.SSLContext, *((state.st_mtime_ns, state.st_size) for state in states)]
 
     def _load(self) -> ssl.SSLContext:
         cacert, cert, key = self._files

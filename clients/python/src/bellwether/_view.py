@@ -1,6 +1,7 @@
 """A mapping that a watch keeps current."""
 
 import inspect
+import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any
 
@@ -10,7 +11,7 @@ from ._keys import list_in_cluster
 from ._session import Session
 from ._steps import Job, Sleep, Steps, Task
 from ._values import Change
-from ._watch import POLL_SECONDS, Cursor
+from ._watch import Cursor
 
 RETRY_SECONDS = 1.0
 
@@ -27,6 +28,8 @@ class View(Mapping[str, Any]):
         self._values: dict[str, Any] = {}
         # The values that `on_change` has seen.
         self._told = self._values
+        # The thread on which `on_change` is running.
+        self._telling: int | None = None
         # `None` if the keys must be read again.
         self._cursor: Cursor | None = None
         self._freshness = Freshness(f"the view of {prefix!r}")
@@ -58,7 +61,7 @@ class View(Mapping[str, Any]):
     @property
     def error(self) -> Error | None:
         """The reason why the values may be out of date. Without one, they were current less than five seconds ago."""
-        if self._task and not self._task.resume():
+        if self._task and not self._task.resume(self._is_current):
             return ClosedError("the view is closed")
         return self._freshness.error
 
@@ -67,9 +70,12 @@ class View(Mapping[str, Any]):
         if self._task:
             self._task.cancel()
 
+    def _is_current(self) -> bool:
+        return self._freshness.error is None
+
     def _current(self) -> dict[str, Any]:
         if self._task:
-            self._task.resume()
+            self._task.resume(self._is_current)
         return self._values
 
     def _load(self) -> Steps[None]:
@@ -92,6 +98,9 @@ class View(Mapping[str, Any]):
         self._values, self.revision = values, changes[-1].revision
 
     def _follow(self) -> Steps[None]:
+        if self._telling == threading.main_thread().ident:
+            # The callback itself has forked this process. If it ran here, too, each change would double the processes.
+            self._on_change = None
         if self._cursor:
             # A fork may have come between a poll and its changes.
             self._cursor.revision = self.revision
@@ -112,18 +121,22 @@ class View(Mapping[str, Any]):
         if self._cursor is None:
             yield from self._load()
             return
-        if changes := (yield from self._cursor.poll(0 if self._freshness.error else POLL_SECONDS)):
+        if changes := (yield from self._cursor.poll(self._freshness.wait())):
             self._apply(changes)
-        self._freshness.confirm()
+        if not self._cursor.has_more:
+            self._freshness.confirm()
 
     def _tell(self) -> None:
-        values = self._values
-        if self._on_change and values is not self._told:
-            try:
-                self._on_change(self)
-            except Exception:  # noqa: BLE001 - it is logged
-                log.exception("on_change of the view of %r failed", self._prefix)
-        self._told = values
+        # A backlog comes first, so that a slow callback does not run for each part of it.
+        if self._values is self._told or (self._cursor and self._cursor.has_more) or not self._on_change:
+            return
+        self._told, self._telling = self._values, threading.get_ident()
+        try:
+            self._on_change(self)
+        except Exception:  # noqa: BLE001 - it is logged
+            log.exception("on_change of the view of %r failed", self._prefix)
+        finally:
+            self._telling = None
 
 
 def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:

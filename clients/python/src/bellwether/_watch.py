@@ -9,14 +9,11 @@ from collections import deque
 from typing import Generic
 
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
-from ._freshness import Freshness
+from ._freshness import POLL_SECONDS, Freshness
 from ._keys import PAGE_ROWS, leader
 from ._session import CLUSTER, Call, Session, parse
 from ._steps import Steps, T, until
 from ._values import Change, Json, Leader, key_of, value_of
-
-# A node holds a question back for this time if nothing changes, so a paused node is noticed soon after it.
-POLL_SECONDS = 2.5
 
 
 class Cursor:
@@ -24,6 +21,8 @@ class Cursor:
 
     def __init__(self, session: Session, keys: Json, revision: int, cluster: str | None = None) -> None:
         self._session, self._keys, self.revision, self._cluster = session, keys, revision, cluster
+        # Whether the last poll has left changes for the next one.
+        self.has_more = False
 
     def poll(self, wait: float = POLL_SECONDS, timeout: float | None = None) -> Steps[list[Change]]:
         """Returns the next whole revisions, or nothing after `wait`."""
@@ -37,6 +36,7 @@ class Cursor:
         changes = [Change(key_of(it), value_of(it), it["type"] == "delete", it["revision"]) for it in page["changes"]]
         # Nodes before version 0.4 do not name their cluster.
         self.revision, self._cluster = page["next"], response.headers.get(CLUSTER, self._cluster)
+        self.has_more = page["more"]
         return changes
 
 
@@ -73,7 +73,7 @@ class Feed(ABC, Generic[T]):
 
     def next(self) -> Steps[T]:
         """Waits for an item, also through an outage. An interruption loses none."""
-        self.freshness.confirm()
+        self.freshness.resume()
         try:
             yield from until(lambda: self.is_closed, self._fill())
         finally:
@@ -85,7 +85,7 @@ class Feed(ABC, Generic[T]):
     def _fill(self) -> Steps[None]:
         while not self._unread:
             try:
-                self._unread.extend((yield from self._poll(0 if self.freshness.error else POLL_SECONDS)))
+                self._unread.extend((yield from self._poll(self.freshness.wait())))
                 self.freshness.confirm()
             except UnavailableError as error:
                 self.freshness.fail(error)
@@ -141,7 +141,7 @@ class WatchState(Generic[T]):
 
     @property
     def error(self) -> Error | None:
-        """While somebody waits for the next item: the reason why it may be late."""
+        """The reason why the next item may be late. Only the time counts in which somebody waits for it."""
         return self._feed.freshness.error
 
     def close(self) -> None:

@@ -57,6 +57,7 @@ impl Node {
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
         let (queue, gatherer) = WriteQueue::new(config.memory.queue_bytes);
         let writes = Arc::new(Writes {
+            retiring: Default::default(),
             queue,
             consensus: consensus.clone(),
             clocks: clocks.clone(),

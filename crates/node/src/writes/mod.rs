@@ -14,6 +14,7 @@ pub mod formats;
 mod forward;
 mod queue;
 mod request;
+mod retiring;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ use self::request::{WriteRequest, WritesDone};
 
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
+pub use self::retiring::Retiring;
 
 /// How long a leader lets writes wait for its disk. This is less than the default timeout of a
 /// request, so clients get the real reason.
@@ -61,6 +63,7 @@ pub struct Writes {
     /// Above this size of the store's tail, the disk is too slow, and writes wait.
     pub tail_bytes: u64,
     pub write_log: WriteLog,
+    pub retiring: Retiring,
     pub versions: Arc<Versions>,
     pub health: Arc<Health>,
     pub metrics: Arc<Metrics>,
@@ -217,7 +220,8 @@ impl Writes {
 
     /// Appends the batch to the log as one entry, and replies when that is committed and applied.
     async fn propose(&self, batch: Vec<Queued>) {
-        let (commands, mut waiters) = split(batch);
+        let (mut commands, mut waiters) = split(batch);
+        self.retiring.screen(|| self.consensus.term(), &mut commands);
         let (count, texts) = (commands.len(), self.write_log.texts(&commands));
         let least_format = self.versions.least_format(&self.store, &self.consensus);
         let entry = encode(commands, least_format, self.clocks.now());

@@ -10,8 +10,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
-use bellwether_client::Value;
-
 use crate::cli::Failure;
 use crate::cli::formats::{self, Entry, FileFormat, Objects};
 use crate::cli::ui::output;
@@ -139,14 +137,10 @@ fn read(
     }
 
     let entries = formats::read_document(format, text, objects, document).map_err(misread)?;
-    if format == FileFormat::Yaml
-        && let Some(entry) = entries.iter().find(|entry| looks_like_an_id(&entry.value))
-    {
-        let number = format!("{} is a number in YAML", output::excerpt(&entry.value.to_json().0));
-        output::note(format_args!(
-            "note: {}, and programs may read other digits. Put quotes around a version or an id",
-            at_line(entry, &number)
-        ));
+    if format == FileFormat::Yaml {
+        formats::notes_on_yaml(text, document)
+            .iter()
+            .for_each(|note| output::note(format_args!("note: {note}")));
     }
     if objects == Objects::Split && matches!(format, FileFormat::Json | FileFormat::Yaml) {
         let kept = formats::read_document(format, text, Objects::KeepNames, document).map_err(misread)?;
@@ -161,11 +155,6 @@ fn read(
         }
     }
     Ok(entries)
-}
-
-/// Whether programs read this number with other digits, unless it is a plain fraction such as `1.0`.
-fn looks_like_an_id(value: &Value) -> bool {
-    formats::is_inexact(value) && !value.to_json().0.trim_end_matches('0').ends_with('.')
 }
 
 fn at_line(entry: &Entry, why: &str) -> String {

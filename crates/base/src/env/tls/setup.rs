@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_x509::{NAME_THE_HOSTS, Verifier, advice_for, names_hosts};
+use bellwether_x509::{DECRYPT_THE_KEY, NAME_THE_HOSTS, Verifier, advice_for, names_hosts};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
@@ -126,7 +126,10 @@ impl SideFiles {
     fn read(files: &Certificates, dates: &mut Dates) -> Result<Self, String> {
         let chain: Vec<CertificateDer<'_>> = all_in(&files.cert)?;
         dates.ends.push((own_name(&files.cert), first_end(&files.cert, &chain)?));
-        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| cannot_use(&files.key, error))?;
+        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| match error {
+            pem::Error::NoItemsFound => cannot_use(&files.key, DECRYPT_THE_KEY),
+            error => cannot_use(&files.key, error),
+        })?;
         let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier = match &files.trusted_ca {
             None => None,
