@@ -39,7 +39,7 @@ async fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_n
     let workload = Workload::start(&cluster, Settings { seed: 1, clients: 6 });
     start_with_priority(&cluster, 2, priorities[2]).await;
     wait_reason(&cluster, 2, "priority").await;
-    cluster.wait_told(1, "Handing over to node-3 because its LEADER_PRIORITY is 5").await;
+    cluster.wait_told(1, "Handing over to node-3 because its BELLWETHER_LEADER_PRIORITY is 5").await;
     workload.wait_progress(50).await;
     let unknown = workload.finish().await.into_iter().filter(|op| op.outcome == Outcome::Unknown).count();
     assert!(unknown <= 6, "{unknown} outcomes are unknown, which is more than one for each client");
