@@ -13,6 +13,7 @@ mod bench;
 mod bootstrap;
 mod campaigns;
 mod ci_scripts;
+mod client_path;
 mod cluster_restart;
 mod command_line;
 mod commands_data;

@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, Lab, PATIENCE, Request, as_user, bellwether, cut, eventually, others, told};
+use crate::support::{
+    Cluster, Lab, PATIENCE, PATIENT, Request, as_user, bellwether, cut, eventually, others, told,
+};
 
 fn at(member: &str, request: Request) -> Request {
     request.header("X-Bellwether-Member", member)
@@ -26,6 +28,20 @@ async fn both_sides_of_a_partition_of_the_laboratory_answer_through_one_node() {
     cluster.kill9(far);
     let refused = cluster.ask_until(near, at(cluster.name(far), Request::get("/status")), 502).await;
     assert!(refused.text().contains("cannot pass the request on"), "{}", refused.text());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_one_member_is_not_redirected_to_another() {
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let leader = cluster.wait_leader().await;
+    let [near, far] = others(leader);
+    let put = || Request::put("/key/a?redirect=true", "1");
+
+    cluster.ask_until(far, put(), 307).await;
+    for asked in [leader, near, far] {
+        let refused = cluster.ask(asked, at(cluster.name(far), put())).await.expect(503).json();
+        assert_eq!(refused["leaderId"], cluster.name(leader));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -41,6 +41,17 @@ async fn a_cluster_that_speaks_tls_does_what_every_cluster_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn sighup_reloads_certificates_that_look_unchanged() {
+    let cluster = Cluster::started_with_tls(1, &[]).await;
+    cluster.wait_leader().await;
+    assert!(!cluster.told(0, "Certificates were reloaded"));
+
+    cluster.signal(0, rustix::process::Signal::HUP).expect("it runs");
+    cluster.wait_told(0, "Certificates were reloaded").await;
+    cluster.put(0, "/key/a", "1").await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_an_expired_certificate_through_any_node() {
     let certs = Certs::make();
     make(&certs, "node-2", Some("ca"), |terms| {

@@ -160,6 +160,15 @@ impl Client {
         &self.inner.endpoints
     }
 
+    /// Whether requests may go to an address that a node has named. Behind a tunnel, a stranger may listen there. So
+    /// a client with a login uses only its endpoints, and addresses that TLS verifies.
+    pub fn trusts(&self, url: &str) -> bool {
+        let Inner { transport, endpoints, .. } = &*self.inner;
+        transport.authorization.is_none()
+            || transport.verifies(url)
+            || endpoints.iter().any(|given| given == url)
+    }
+
     /// Posts JSON to a path for operators, and returns the JSON of the reply.
     pub async fn call(&self, path: &str, body: String) -> Result<Bytes, Error> {
         self.request(Method::POST, path, body).await
@@ -234,8 +243,16 @@ impl Client {
 
     /// Posts JSON to a path at the node that leads.
     pub async fn call_leader(&self, path: &str, body: String) -> Result<Bytes, Error> {
-        let leader = self.find_leader().await?;
-        self.of([leader.node])?.call(path, body).await
+        let route = self.find_leader().await?;
+        let leader = match route.forwards {
+            true => self.status_of(&route.node).await?.leader_id,
+            false => None,
+        };
+        let client = match leader {
+            Some(leader) => self.through(&route.node, &leader)?,
+            None => self.of([route.node])?,
+        };
+        client.call(path, body).await
     }
 
     /// The status of each endpoint, in the order of the endpoints.

@@ -16,13 +16,13 @@ pub(crate) struct Route {
     pub forwards: bool,
 }
 
-impl Route {
-    pub fn to(url: &str) -> Option<Self> {
-        Some(Self { node: parse_endpoint(url, false).ok()?, forwards: false })
-    }
-}
-
 impl Client {
+    /// The route to an address that a node has named as the leader's, if this client may use it.
+    pub(crate) fn route_to(&self, url: &str) -> Option<Route> {
+        let node = parse_endpoint(url, false).ok().filter(|node| self.trusts(node))?;
+        Some(Route { node, forwards: false })
+    }
+
     /// Returns the remembered route to the leader, or asks the endpoints for the leader.
     pub(crate) async fn route(&self) -> Result<Route, Error> {
         let known = lock(&self.inner.route).clone();
@@ -69,22 +69,24 @@ impl Client {
             }
             answers.push((url, answer.map(|status| status.node)));
         }
-        told_leader(&answers, lock(&self.inner.out_of_reach).as_deref())
+        let out_of_reach = lock(&self.inner.out_of_reach).clone();
+        told_leader(&answers, |url| {
+            self.route_to(url).filter(|route| Some(&route.node) != out_of_reach.as_ref())
+        })
     }
 }
 
 /// The target of a write if none of the reachable nodes leads: the leader's address from the answer with the
-/// newest term. If this client cannot reach that address, as with the names of containers, the target is the
+/// newest term. If there is no `route_to` that address, as with the names of containers, the target is the
 /// node that gave the address, because it forwards writes.
 fn told_leader(
     answers: &[(String, Result<NodeStatus, Error>)],
-    out_of_reach: Option<&str>,
+    route_to: impl Fn(&str) -> Option<Route>,
 ) -> Result<Route, Error> {
     let heard = || answers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?)));
     let told = heard().filter_map(|(node, status)| Some((status.term, node, status.leader_url.as_deref()?)));
     if let Some((_, node, url)) = told.max_by_key(|(term, _, _)| *term) {
-        let leader = Route::to(url).filter(|leader| Some(leader.node.as_str()) != out_of_reach);
-        return Ok(leader.unwrap_or_else(|| Route { node: node.clone(), forwards: true }));
+        return Ok(route_to(url).unwrap_or_else(|| Route { node: node.clone(), forwards: true }));
     }
     // A node that answers knows more than the timeouts of the others say.
     if let Some((_, status)) = heard().find(|(_, status)| status.not_ready.is_some()) {

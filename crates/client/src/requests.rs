@@ -221,7 +221,7 @@ impl Client {
             Meaning::Again(refusal) => {
                 // A busy leader is still the leader. Any other refusal means that this node does not lead.
                 if response.status() != StatusCode::TOO_MANY_REQUESTS {
-                    let leader = refusal.leader_url.as_deref().and_then(Route::to);
+                    let leader = refusal.leader_url.as_deref().and_then(|url| self.route_to(url));
                     self.remember(leader.filter(|leader| leader.node != route.node));
                 }
                 Attempt::Refused(refusal)

@@ -148,6 +148,11 @@ impl Transport {
         }
     }
 
+    /// Whether a connection to this URL fails unless the other end proves that the address is its own.
+    pub(crate) fn verifies(&self, url: &str) -> bool {
+        url.starts_with("https:") && !self.pool.tls.trusts_anybody
+    }
+
     /// The same connections without the login.
     pub(crate) fn anonymous(&self) -> Self {
         Self { pool: self.pool.clone(), authorization: None, member: None }

@@ -17,6 +17,9 @@ pub struct Survey {
     /// The names of nodes that run a version without `/v1/facts`.
     pub outdated: Vec<String>,
     pub unanswered: Vec<Unanswered>,
+    /// The endpoints that the user has named, and that the client cannot use.
+    #[serde(skip)]
+    pub unusable: Vec<Unanswered>,
     /// Every node was asked for a [`Probe`].
     pub probed: bool,
 }
@@ -76,6 +79,9 @@ pub struct Facts {
     /// The load of the last ten seconds, and the client with the most requests. Only the role root gets them.
     pub requests_per_second: f64,
     pub busiest_client: Option<Client>,
+    /// The open connections of clients and members, and the number from which new clients are refused.
+    pub connections: u64,
+    pub max_connections: Option<u64>,
     /// Synced writes to the log.
     pub fsync: Option<Latency>,
     /// The time for which the disk has finished no write of the log, although it has one to do.
@@ -222,6 +228,8 @@ pub struct Certificate {
     pub file: String,
     /// Negative once the first certificate in the file has expired.
     pub expires_in_seconds: i64,
+    /// The time for which that certificate was issued.
+    pub lifetime_seconds: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

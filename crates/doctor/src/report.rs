@@ -86,4 +86,6 @@ pub enum Cause {
     SlowRequests,
     NotExamined,
     DamagedDisk,
+    Connections,
+    Endpoint,
 }

@@ -261,3 +261,46 @@ fn clean_restarts_are_only_a_warning() {
     let first = &diagnose(&survey, &[]).findings[0];
     assert_eq!((first.cause, first.severity), (Cause::Restarts, Severity::Warning));
 }
+
+#[test]
+fn a_certificate_is_judged_by_the_share_of_its_lifetime() {
+    const HOUR: i64 = 3600;
+    const DAY: i64 = 24 * HOUR;
+    let judged = |certificates: &[(i64, Option<i64>)]| {
+        let certificate = |&(expires_in_seconds, lifetime_seconds)| Certificate {
+            expires_in_seconds,
+            lifetime_seconds,
+            ..Certificate::default()
+        };
+        let mut survey = healthy(1);
+        survey.facts[0].certificates = certificates.iter().map(certificate).collect();
+        diagnose(&survey, &[]).findings.first().map(|finding| finding.severity)
+    };
+    let (warning, serious) = (Some(Severity::Warning), Some(Severity::Serious));
+
+    // Automatic issuers renew when a third is left.
+    assert_eq!(
+        [24, 8, 5, 2, -1].map(|hours| judged(&[(hours * HOUR, Some(DAY))])),
+        [None, None, warning, serious, serious]
+    );
+    for lifetime in [Some(365 * DAY), None] {
+        assert_eq!([31, 29, 6].map(|days| judged(&[(days * DAY, lifetime)])), [None, warning, serious]);
+    }
+    // A fresh certificate that ends sooner does not hide its CA.
+    assert_eq!(judged(&[(DAY, Some(DAY)), (5 * DAY, Some(3650 * DAY))]), serious);
+}
+
+#[test]
+fn an_unusable_endpoint_is_a_finding_unless_its_node_has_one() {
+    let mut survey = healthy(3);
+    survey.facts[0].members[2].url = "http://host-3:4000".to_owned();
+    let unusable = |url: &str| vec![Unanswered { url: url.to_owned(), why: "refused".to_owned() }];
+    for (url, node) in [("http://host-3:4000", "node-3"), ("http://tunnel:1", "")] {
+        let mut survey = Survey { unusable: unusable(url), ..survey.clone() };
+        assert_eq!(found(&survey), [(Cause::Endpoint, node.to_owned())]);
+
+        survey.facts.pop();
+        survey.facts[0].members[2].silent = true;
+        assert_eq!(found(&survey), [(Cause::MemberDown, "node-3".to_owned())]);
+    }
+}

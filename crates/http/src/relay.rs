@@ -22,6 +22,11 @@ pub fn addressee(session: &Session, headers: &HeaderMap) -> Option<String> {
     (name != session.config().name.as_str()).then(|| name.into_owned())
 }
 
+/// A client repeats its headers after a redirect, so the leader would pass such a request back, forever.
+pub fn names_member(headers: &HeaderMap) -> bool {
+    headers.contains_key(MEMBER)
+}
+
 /// Passes on a client's request, and returns the member's response as it comes.
 pub async fn pass_on<B: RequestBody>(
     session: &Session,
@@ -30,9 +35,8 @@ pub async fn pass_on<B: RequestBody>(
     request: http::Request<B>,
 ) -> ApiResult {
     let permit = shared.long_calls.enter()?;
-    let (mut head, sent) = request.into_parts();
+    let (head, sent) = request.into_parts();
     let (sent, _share) = body::read(&head.headers, sent, &shared.bodies).await?;
-    head.headers.remove(MEMBER);
 
     let response = session.relay(name, http::Request::from_parts(head, sent)).await;
     let response = response.map_err(|error| ApiError::not_relayed(name, error))?;

@@ -16,7 +16,7 @@ use crate::transport::Application;
 use bellwether_api::terms::Life;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::{Audience, Remote};
-use bellwether_http::routes::{is_on_peer_port, is_probe};
+use bellwether_http::routes::{is_for_diagnosis, is_on_peer_port, is_probe};
 use bellwether_node::{Node, RelayHandler, still_opening};
 
 /// The route of messages between members. All other paths are for clients.
@@ -118,6 +118,11 @@ impl Application for Everything {
 
     fn life(&self, path: &str) -> Life {
         routes::life(path)
+    }
+
+    /// A supervisor must not take a full node for a dead one, and `doctor` must be able to say that it is full.
+    fn is_for_operators(&self, path: &str) -> bool {
+        is_probe(path) || is_for_diagnosis(path)
     }
 
     fn dismissal(&self) -> Option<&CancellationToken> {

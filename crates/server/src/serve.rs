@@ -9,6 +9,7 @@
 
 mod check;
 mod credentials;
+mod signals;
 mod stateful_set;
 mod systemd;
 
@@ -22,7 +23,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -61,15 +61,8 @@ pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
         let world = World::real(&config.data_dir, config.serving_threads)
             .map_err(|error| anyhow::anyhow!("DATA_DIR {}: {error}", config.data_dir.display()))?;
         let security = credentials::load(&config)?;
-        let world = world.beside_etcd(&config.data_dir)?.secured(security);
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let stop = async move {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
-        };
+        let world = world.beside_etcd(&config.data_dir)?.secured(security.clone());
+        let stop = signals::until_stopped(security)?;
         run_notifying(config, world, stop, Notifier::of_process()).await
     })
 }

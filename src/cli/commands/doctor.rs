@@ -32,7 +32,7 @@ pub struct Doctor {
 impl Doctor {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let survey = endpoints::run(Call::Read, survey::collect(&client))?;
+        let survey = endpoints::run(Call::Read, survey::collect(&client, self.endpoints.are_named()?))?;
         let report = diagnose(&survey, &flags(&self.endpoints));
         match self.format.format() {
             Format::Json => output::data(serde_json::to_vec(&report).map_err(Failure::error)?)?,

@@ -124,6 +124,15 @@ impl Endpoints {
         self.identity.access(self.endpoint.as_deref(), &default_endpoints())
     }
 
+    /// Whether the user has named the nodes, by a flag, a variable or a context.
+    pub fn are_named(&self) -> Result<bool, Failure> {
+        if self.endpoint.is_some() {
+            return Ok(true);
+        }
+        let context = Context::find(self.identity.context.as_deref())?;
+        Ok(context.is_some_and(|context| !context.endpoints.is_empty()))
+    }
+
     /// The URLs of the nodes. Asks for no password.
     pub fn urls(&self) -> Result<Vec<String>, Failure> {
         Ok(self.identity.nodes(self.endpoint.as_deref(), &default_endpoints())?.0)

@@ -1,7 +1,8 @@
 //! Finds a way to every member, for the commands that show them all.
 //!
 //! Through a tunnel or a load balancer, the advertised address of a member leads nowhere, or to a stranger. So a member
-//! that is no endpoint is first asked through a node that has answered, and only then at its own address.
+//! that is no endpoint is first asked through a node that has answered, and only then at its own address, if the
+//! user's login may go there.
 
 use std::collections::BTreeMap;
 
@@ -76,6 +77,12 @@ async fn ask_member(
         // An older version ignores the name, and answers itself.
         Ok(status) if status.node_id == name => {
             Some(Asked { url: url.to_owned(), client: relayed, status: Ok(status) })
+        }
+        _ if !client.trusts(url) => {
+            let why = format!(
+                "{name} does not answer through {endpoint}; to ask it at {url}, add that to --endpoint"
+            );
+            Some(Asked { url: url.to_owned(), client: relayed, status: Err(Error::Unreachable { why }) })
         }
         _ => {
             let direct = client.of([url]).ok()?;

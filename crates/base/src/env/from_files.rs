@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
@@ -27,13 +28,14 @@ pub struct FromFiles<T> {
     value: watch::Sender<Arc<T>>,
     /// Read before the value was loaded for the first time.
     stamps: Stamps,
+    must_reload: AtomicBool,
 }
 
 impl<T: Send + Sync + 'static> FromFiles<T> {
     pub fn load(name: &'static str, files: Vec<PathBuf>, load: Load<T>) -> Result<Arc<Self>, String> {
         let stamps = stamps(&files);
         let value = watch::Sender::new(Arc::new(load()?));
-        Ok(Arc::new(Self { name, files, load, value, stamps }))
+        Ok(Arc::new(Self { name, files, load, value, stamps, must_reload: AtomicBool::new(false) }))
     }
 
     pub fn now(&self) -> Arc<T> {
@@ -42,6 +44,11 @@ impl<T: Send + Sync + 'static> FromFiles<T> {
 
     pub fn changes(&self) -> watch::Receiver<Arc<T>> {
         self.value.subscribe()
+    }
+
+    /// Makes the next check load the files, even if they look unchanged.
+    pub fn reload(&self) {
+        self.must_reload.store(true, Ordering::Relaxed);
     }
 
     /// Checks the files forever. After each check, `after` receives the current value.
@@ -57,7 +64,8 @@ impl<T: Send + Sync + 'static> FromFiles<T> {
 
     fn check(&self, seen: &mut Stamps) {
         let stamps = stamps(&self.files);
-        if stamps == *seen {
+        let must_reload = self.must_reload.swap(false, Ordering::Relaxed);
+        if stamps == *seen && !must_reload {
             return;
         }
         *seen = stamps;

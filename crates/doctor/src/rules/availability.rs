@@ -190,6 +190,7 @@ pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         Cause::CutLink,
         Cause::CpuStarved,
         Cause::Lag,
+        Cause::Connections,
     ];
     let finding = |facts: &&Facts| {
         let why = facts.not_ready.as_ref()?;

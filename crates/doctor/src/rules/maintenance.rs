@@ -1,6 +1,9 @@
 //! Neglect that does no harm yet: certificates, settings, versions and backups.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+use bellwether_base::env::tls::Renewal;
 
 use crate::cluster::Cluster;
 use crate::facts::{Certificate, Facts, Refusal, Unanswered};
@@ -8,23 +11,16 @@ use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
 const DAY_SECONDS: u64 = 86_400;
-/// The node's log warns from the same day on.
-const CERTIFICATE_WARNING_DAYS: u64 = 30;
-/// A week leaves time for a renewal by hand.
-const CERTIFICATE_SERIOUS_DAYS: u64 = 7;
 /// A daily backup has been missed.
 const BACKUP_NOTE_DAYS: u64 = 2;
 const BACKUP_WARNING_DAYS: u64 = 8;
 
 pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let first = facts.certificates.iter().min_by_key(|certificate| certificate.expires_in_seconds)?;
-        let Certificate { file, expires_in_seconds: left } = first;
-        let severity = match u64::try_from(*left).unwrap_or(0) / DAY_SECONDS {
-            ..CERTIFICATE_SERIOUS_DAYS => Severity::Serious,
-            CERTIFICATE_SERIOUS_DAYS..CERTIFICATE_WARNING_DAYS => Severity::Warning,
-            _ => return None,
-        };
+        let due = facts.certificates.iter().filter_map(|it| Some((severity_of(it)?, it)));
+        let (severity, worst) =
+            due.max_by_key(|(severity, it)| (*severity, Reverse(it.expires_in_seconds)))?;
+        let Certificate { file, expires_in_seconds: left, .. } = worst;
         let (node, span) = (&facts.node_id, words::span(left.unsigned_abs()));
         let (state, when) = match *left < 0 {
             true => ("has expired", format!("expired {span} ago")),
@@ -43,6 +39,15 @@ pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
         })
     };
     cluster.nodes.iter().filter_map(finding).collect()
+}
+
+fn severity_of(certificate: &Certificate) -> Option<Severity> {
+    // An older node does not tell the lifetime.
+    match Renewal::of(certificate.expires_in_seconds, certificate.lifetime_seconds.unwrap_or(i64::MAX)) {
+        Renewal::NotDue => None,
+        Renewal::Due => Some(Severity::Warning),
+        Renewal::Urgent => Some(Severity::Serious),
+    }
 }
 
 /// The words of rustls for a server's certificate whose time is over.

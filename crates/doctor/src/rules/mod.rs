@@ -1,6 +1,7 @@
 //! One function for each symptom and each cause. Each reads the [`Cluster`] and returns its findings.
 
 mod availability;
+mod client_path;
 mod clients;
 mod clock;
 pub mod conflict;
@@ -31,6 +32,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(availability::raised_alarms(cluster));
     findings.extend(availability::state_differs(cluster));
     findings.extend(clients::heavy(cluster));
+    findings.extend(client_path::connections(cluster));
     findings.extend(disk::hung(cluster));
     findings.extend(disk::slow(cluster));
     findings.extend(disk::stalling(cluster, &findings));
@@ -56,6 +58,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(lag::lagging(cluster, &findings));
     findings.extend(availability::not_ready(cluster, &findings));
     findings.extend(availability::not_examined(cluster, &findings));
+    findings.extend(client_path::endpoints(cluster, &findings));
 
     symptoms::add(cluster, &mut findings);
     conflict::add(cluster, &mut findings);

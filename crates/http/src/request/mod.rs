@@ -191,7 +191,7 @@ impl<'a> Request<'a> {
             // This node has tried to reach the leader. A read does that by itself.
             _ => error,
         };
-        error.or_redirect(self.query.flag(REDIRECT), self.uri)
+        error.or_redirect(self.query.flag(REDIRECT) && !crate::relay::names_member(self.headers), self.uri)
     }
 }
 

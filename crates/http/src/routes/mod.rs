@@ -96,6 +96,11 @@ pub fn is_probe(path: &str) -> bool {
     HTTP.iter().any(|surface| is_probe(surface.route) && surface.is_at(path))
 }
 
+/// Whether the path is one of those that `bellwether doctor` and `bellwether top` ask.
+pub fn is_for_diagnosis(path: &str) -> bool {
+    [Route::Diagnosis, Route::Facts, Route::Top].iter().any(|route| route.surface().is_at(path))
+}
+
 /// Whether an address for members also serves this path to clients: as in etcd the version, which tells why
 /// a member refuses another one, and health checks.
 pub fn is_on_peer_port(path: &str) -> bool {

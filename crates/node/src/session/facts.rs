@@ -114,6 +114,8 @@ impl Session {
             failures,
             last_failure: failures.and_then(|_| vitals.outcomes.last_failure.lock().clone()),
             slow_requests: vitals.outcomes.slow.summary(),
+            connections: self.open_connections() as u64,
+            max_connections: Some(config.max_connections as u64),
             fsync: recent.latency(|sample| Some(sample.fsync)),
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
             fsync_stalls: vitals.fsync_stalls.summary(),
@@ -226,10 +228,11 @@ impl Session {
                 .map(|path| path.display().to_string())
         };
         let now = (node.world.clock.now_ms() / 1000).cast_signed();
-        let ends = node.world.security.tls.iter().flat_map(|tls| tls.certificate_ends());
-        ends.map(|(name, end)| Certificate {
+        let ends = node.world.security.tls.iter().flat_map(|tls| tls.validities());
+        ends.map(|(name, validity)| Certificate {
             file: path_of(&name).unwrap_or(name),
-            expires_in_seconds: end - now,
+            expires_in_seconds: validity.not_after - now,
+            lifetime_seconds: Some(validity.lifetime_seconds()),
         })
         .collect()
     }

@@ -211,6 +211,12 @@ impl Session {
         if !self.node().reads.has_recovered() {
             return Some("catching up with the data from before the restart".to_owned());
         }
-        None
+        let limit = self.config().max_connections;
+        (self.open_connections() >= limit)
+            .then(|| format!("all {limit} connections are in use, so new clients are refused"))
+    }
+
+    pub(super) fn open_connections(&self) -> usize {
+        usize::try_from(self.node().metrics.connections.get()).unwrap_or(0)
     }
 }

@@ -44,7 +44,7 @@ pub struct Arrival {
     /// The runtime that accepted the connection.
     pub accepted_on: runtime::Id,
     /// True if the limit of connections had been reached. As long as that lasts, a client on this connection
-    /// gets 503, and a member is served.
+    /// gets 503, and a member or a health check is served.
     pub full: bool,
 }
 
@@ -315,7 +315,7 @@ impl<A: Application> Requests<A> {
         if self.lacks_tls {
             return Some(refusal(StatusCode::BAD_REQUEST, LACKS_TLS));
         }
-        if self.full && self.server.is_full() {
+        if self.full && self.server.is_full() && !self.server.app.is_for_operators(request.uri().path()) {
             self.server.metrics.refuse("connections");
             let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_CONNECTIONS);
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -13,8 +13,10 @@
 //!
 //! The [`Application`] decides what a request means, how large its body may be, and how many requests run
 //! at once, because only the application knows which routes are for clients. The limits of this module exempt
-//! members: beyond the limit of connections, a reserve ([`reserve`]) serves only members, and their streams
-//! have no deadline. Some calls of clients may also last forever, and downloads as long as they take
+//! members: beyond the limit of connections, a reserve ([`reserve`]) serves only members and health checks,
+//! and the streams of members have no deadline.
+//!
+//! Some calls of clients may also last forever, and downloads as long as they take
 //! ([`Life`]). They have none of these rights, and the client must read their replies.
 //!
 //! The server ends in two steps. While it drains, it accepts no connections and lets the current requests
@@ -67,6 +69,9 @@ const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The time for the last bytes of a reply to leave a connection that is being closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// The time between two warnings about the limit of connections, so that clients cannot flood the log.
+const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The two steps of a server's end.
 #[derive(Default)]
 struct Ending {
@@ -92,6 +97,11 @@ pub trait Application: Send + Sync + 'static {
 
     /// Whether clients may send a request to this path over a WebSocket.
     fn has_socket(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Whether a request to this path is answered even beyond the limit of connections.
+    fn is_for_operators(&self, _path: &str) -> bool {
         false
     }
 
@@ -248,6 +258,7 @@ pub async fn serve<A: Application>(
 struct Connections {
     tasks: JoinSet<()>,
     reserve: Reserve,
+    warned_at: Option<Instant>,
 }
 
 impl Connections {
@@ -261,6 +272,10 @@ impl Connections {
     ) {
         let Limits { max_connections, reserved_connections, .. } = server.limits;
         let full = self.tasks.len() >= max_connections;
+        if full && self.warned_at.is_none_or(|at| at.elapsed() >= FULL_WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(%address, "Refusing new clients: all {max_connections} connections are in use");
+        }
         if full && !self.reserve.make_room(reserved_connections) {
             server.metrics.refuse("connections");
             return;

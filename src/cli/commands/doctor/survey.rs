@@ -22,10 +22,13 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// Asks the endpoints, which gather the facts of the other members. A member that none of them reaches is then asked
 /// at its own address, because it may be on the other side of a partition.
-pub async fn collect(client: &Client) -> Result<Survey, Failure> {
+///
+/// `are_named` is false for the usual ports, which are only a guess: nothing need listen there.
+pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure> {
     let (mut survey, mut refusal) = (Survey { probed: true, ..Survey::default() }, None);
     let mut members = Vec::new();
-    for (url, answer) in ask_endpoints(client).await {
+    let (answers, statuses) = tokio::join!(ask_endpoints(client), client.status());
+    for ((url, answer), (_, status)) in answers.into_iter().zip(statuses) {
         match answer {
             Ok((answer, named)) => {
                 members.extend(named);
@@ -33,13 +36,21 @@ pub async fn collect(client: &Client) -> Result<Survey, Failure> {
                 survey.outdated.extend(answer.outdated);
                 survey.unanswered.extend(answer.unanswered);
             }
-            Err(error) => note_failure(&mut survey, &mut refusal, url, error),
+            Err(error) => {
+                // An endpoint that tells its status may be late only because it waits for another member.
+                let is_only_late = status.is_ok() && matches!(error, Error::Unreachable { .. });
+                if are_named && !is_only_late {
+                    survey.unusable.push(Unanswered { url: url.clone(), why: reason(&error) });
+                }
+                note_failure(&mut survey, &mut refusal, url, error);
+            }
         }
     }
 
     let has_reported =
         |survey: &Survey, name: &String| survey.facts.iter().any(|facts| facts.node_id == *name);
     members.retain(|(name, url)| !has_reported(&survey, name) && !client.endpoints().contains(url));
+    members.retain(|(_, url)| client.trusts(url));
     members.sort();
     members.dedup();
     let cluster = survey.facts.iter().find_map(|facts| facts.cluster_id.clone());
@@ -76,16 +87,19 @@ pub async fn collect(client: &Client) -> Result<Survey, Failure> {
 
 /// The client's own failure to reach a URL replaces that of a node.
 fn note_failure(survey: &mut Survey, refusal: &mut Option<Error>, url: String, error: Error) {
-    let why = match error {
-        Error::Unreachable { why } => why,
-        error => {
-            let why = error.to_string();
-            refusal.get_or_insert(error);
-            why
-        }
-    };
+    let why = reason(&error);
+    if !matches!(error, Error::Unreachable { .. }) {
+        refusal.get_or_insert(error);
+    }
     survey.unanswered.retain(|other| other.url != url);
     survey.unanswered.push(Unanswered { url, why });
+}
+
+fn reason(error: &Error) -> String {
+    match error {
+        Error::Unreachable { why } => why.clone(),
+        error => error.to_string(),
+    }
 }
 
 /// The facts that one node has sent, and the names and URLs of the members that it knows.

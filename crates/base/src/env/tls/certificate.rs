@@ -59,9 +59,10 @@ pub fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<
     X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|error| error.to_string())
 }
 
-/// The time at which the certificate expires, in seconds since 1970.
-pub fn end_of(certificate: &CertificateDer<'_>) -> Result<i64, String> {
-    parse(certificate).map(|parsed| parsed.validity().not_after.timestamp())
+pub fn validity_of(certificate: &CertificateDer<'_>) -> Result<super::Validity, String> {
+    let parsed = parse(certificate)?;
+    let dates = parsed.validity();
+    Ok(super::Validity { not_before: dates.not_before.timestamp(), not_after: dates.not_after.timestamp() })
 }
 
 /// The time at which a newer list replaces this one, in seconds since 1970, if the list names it.

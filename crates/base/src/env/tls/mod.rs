@@ -14,7 +14,9 @@ mod members;
 mod setup;
 #[cfg(test)]
 mod tests;
+mod validity;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ pub use bellwether_x509::advice_for;
 pub use certificate::Certificate;
 pub use config::{Certificates, TlsConfig, TlsVersion};
 use setup::Setup;
+use validity::DAY_SECONDS;
+pub use validity::{Renewal, Validity};
 
 /// The first byte of a connection that speaks TLS: a record with a handshake (RFC 8446, section 5.1).
 pub const FIRST_BYTE: u8 = 22;
@@ -38,10 +42,6 @@ pub const FIRST_BYTE: u8 = 22;
 const MEMBER_PROTOCOL: &[u8] = b"bellwether/1";
 /// The label of the value to which a member's proof is bound (RFC 8446, section 7.5).
 const EXPORTER: &[u8] = b"EXPORTER-bellwether-member";
-/// Days before its end at which a warning about a certificate begins. Renewing a certificate by hand takes
-/// time.
-const WARN_DAYS: i64 = 30;
-const DAY_SECONDS: i64 = 24 * 60 * 60;
 
 /// A value that only the two ends of one connection know. An attacker in between has two connections with
 /// different values.
@@ -121,7 +121,17 @@ impl Tls {
 
     /// The name of each file, and the time at which its first certificate expires, in seconds since 1970.
     pub fn certificate_ends(&self) -> Vec<(String, i64)> {
+        self.validities().into_iter().map(|(file, validity)| (file, validity.not_after)).collect()
+    }
+
+    /// The name of each file, and the validity of its certificate that expires first.
+    pub fn validities(&self) -> Vec<(String, Validity)> {
         self.setup.now().dates().ends.clone()
+    }
+
+    /// Has the files read again within a second, even if they look unchanged.
+    pub fn reload(&self) {
+        self.setup.reload();
     }
 
     /// The reasons for which others will refuse this node's certificates.
@@ -150,31 +160,36 @@ impl Tls {
     /// Reads the files again when they change, and reports when certificates expire.
     pub async fn keep_current(self, workers: Workers, metrics: Arc<Metrics>) {
         self.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-        let mut warned_on = None;
+        let mut warned_on = BTreeMap::new();
         self.setup.keep(workers, |setup| report_dates(setup, &metrics, &mut warned_on)).await;
     }
 }
 
-/// Reports expired files and those that expire soon. `warned_on` is the day of the last warning.
-fn report_dates(setup: &Setup, metrics: &Metrics, warned_on: &mut Option<i64>) {
+/// Reports expired files and those that expire soon. `warned_on` has the day of the last warning about each file.
+fn report_dates(setup: &Setup, metrics: &Metrics, warned_on: &mut BTreeMap<String, i64>) {
     let now = UnixTime::now().as_secs().cast_signed();
     let today = now / DAY_SECONDS;
+    let mut is_first_today = |file: &String| warned_on.insert(file.clone(), today) != Some(today);
+
     for (file, next) in &setup.dates().next_updates {
-        if *next < now && *warned_on != Some(today) {
+        if *next < now && is_first_today(file) {
             tracing::warn!(
                 "{file} is out of date: certificates that were revoked since its last update are still accepted. Replace it with the new list of the CA; the node reloads it automatically"
             );
         }
     }
-    for (file, ends) in &setup.dates().ends {
-        metrics.note_certificate(file, *ends);
-        let days = (ends - now).div_euclid(DAY_SECONDS);
-        if days < WARN_DAYS && *warned_on != Some(today) {
-            let when = if days < 0 { "has expired".to_owned() } else { format!("expires in {days} days") };
+    for (file, validity) in &setup.dates().ends {
+        metrics.note_certificate(file, validity.not_after);
+        let left = validity.not_after - now;
+        if Renewal::of(left, validity.lifetime_seconds()) != Renewal::NotDue && is_first_today(file) {
+            let when = match left.div_euclid(DAY_SECONDS) {
+                ..0 => "has expired".to_owned(),
+                0 => "expires within a day".to_owned(),
+                days => format!("expires in {days} days"),
+            };
             tracing::warn!("{file} {when}: replace it and its key; the node reloads them automatically");
         }
     }
-    *warned_on = Some(today);
 }
 
 fn is_member(hello: &ClientHello<'_>) -> bool {

@@ -14,10 +14,10 @@ use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
-use super::MEMBER_PROTOCOL;
 use super::certificate::{self, Certificate};
 use super::config::{Certificates, TlsConfig, TlsVersion};
 use super::members::ProvedBySecret;
+use super::{MEMBER_PROTOCOL, Validity};
 use crate::env::from_files::cannot_use;
 
 /// The protocols that clients may choose.
@@ -40,8 +40,8 @@ pub struct Setup {
 /// The dates in each file, in seconds since 1970. The names have no directory.
 #[derive(Default)]
 pub struct Dates {
-    /// The time at which the first certificate expires.
-    pub ends: Vec<(String, i64)>,
+    /// The validity of the certificate that expires first.
+    pub ends: Vec<(String, Validity)>,
     /// The time at which the first revocation list should have been replaced.
     pub next_updates: Vec<(String, i64)>,
 }
@@ -240,12 +240,16 @@ fn own_name(file: &Path) -> String {
 
 /// The time at which the first certificate in a file expires, in seconds since 1970.
 pub fn end_of(file: &Path) -> Result<i64, String> {
-    first_end(file, &all_in::<CertificateDer<'_>>(file)?)
+    Ok(first_end(file, &all_in::<CertificateDer<'_>>(file)?)?.not_after)
 }
 
-fn first_end(file: &Path, certificates: &[CertificateDer<'_>]) -> Result<i64, String> {
-    let ends = certificates.iter().map(certificate::end_of).collect::<Result<Vec<_>, _>>();
-    Ok(ends.map_err(|why| cannot_use(file, why))?.into_iter().min().unwrap_or_default())
+fn first_end(file: &Path, certificates: &[CertificateDer<'_>]) -> Result<Validity, String> {
+    let ends = certificates.iter().map(certificate::validity_of).collect::<Result<Vec<_>, _>>();
+    Ok(ends
+        .map_err(|why| cannot_use(file, why))?
+        .into_iter()
+        .min_by_key(|it| it.not_after)
+        .unwrap_or_default())
 }
 
 pub fn files(config: &TlsConfig) -> Vec<PathBuf> {
