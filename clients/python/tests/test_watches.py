@@ -66,7 +66,7 @@ def test_a_watch_goes_on_after_a_timeout(cluster):
     async def main():
         async with bellwether.AsyncClient() as client:
             changes = await client.watch()
-            with pytest.raises(TimeoutError):
+            with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(anext(changes), 0.1)
             await client.put("a", 1)
             assert (await anext(changes)).value == 1
@@ -103,7 +103,7 @@ def test_an_observer_sees_each_leader(client):
 def test_a_watch_that_is_read_with_short_timeouts_moves_on_and_reports_an_outage(cluster, client):
     async def read_until(watch, condition):
         while not condition():
-            with pytest.raises(TimeoutError):
+            with pytest.raises(asyncio.TimeoutError):
                 await asyncio.wait_for(anext(watch), 0.3)
 
     async def main():
