@@ -14,10 +14,8 @@
 //! The [`Application`] decides what a request means, how large its body may be, and how many requests run
 //! at once, because only the application knows which routes are for clients. The limits of this module exempt
 //! members: beyond the limit of connections, a reserve ([`reserve`]) serves only members and health checks,
-//! and the streams of members have no deadline.
-//!
-//! Some calls of clients may also last forever, and downloads as long as they take
-//! ([`Life`]). They have none of these rights, and the client must read their replies.
+//! and the streams of members have no deadline. Some calls of clients may also last forever, and downloads as
+//! long as they take ([`Life`]). They have none of these rights, and the client must read their replies.
 //!
 //! The server ends in two steps. While it drains, it accepts no connections and lets the current requests
 //! finish, within a time limit. Then it closes: it flushes the replies that are written, and drops the rest.
