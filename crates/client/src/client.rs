@@ -243,16 +243,7 @@ impl Client {
 
     /// Posts JSON to a path at the node that leads.
     pub async fn call_leader(&self, path: &str, body: String) -> Result<Bytes, Error> {
-        let route = self.find_leader().await?;
-        let leader = match route.forwards {
-            true => self.status_of(&route.node).await?.leader_id,
-            false => None,
-        };
-        let client = match leader {
-            Some(leader) => self.through(&route.node, &leader)?,
-            None => self.of([route.node])?,
-        };
-        client.call(path, body).await
+        self.at_leader().await?.call(path, body).await
     }
 
     /// The status of each endpoint, in the order of the endpoints.

@@ -34,6 +34,19 @@ impl Client {
         Ok(route)
     }
 
+    /// A client whose only endpoint leads to the leader itself, if need be through another node.
+    pub(crate) async fn at_leader(&self) -> Result<Self, Error> {
+        let route = self.find_leader().await?;
+        let leader = match route.forwards {
+            true => self.status_of(&route.node).await?.leader_id,
+            false => None,
+        };
+        match leader {
+            Some(leader) => self.through(&route.node, &leader),
+            None => self.of([route.node]),
+        }
+    }
+
     pub(crate) fn remember(&self, route: Option<Route>) {
         *lock(&self.inner.route) = route;
     }
@@ -41,7 +54,7 @@ impl Client {
     /// Returns the first node that reports itself as the leader, so a paused node costs no time. If none
     /// does, uses what the other nodes know. An outdated answer does no harm: that node refuses the write, or
     /// names the new leader.
-    pub(crate) async fn find_leader(&self) -> Result<Route, Error> {
+    async fn find_leader(&self) -> Result<Route, Error> {
         self.check_endpoints().await?;
         let mut asked = JoinSet::new();
         for endpoint in self.inner.endpoints.clone() {

@@ -66,7 +66,8 @@ impl Client {
 
     /// The log formats as the leader sees them.
     pub async fn log_format(&self) -> Result<Option<LogFormat>, Error> {
-        self.log_format_of(&self.find_leader().await?.node).await
+        let leader = self.at_leader().await?;
+        leader.log_format_of(&leader.endpoints()[0]).await
     }
 
     /// Makes an upgraded cluster use the newest format, which ends the possibility of a rollback. All members must
