@@ -21,6 +21,8 @@ const DRAIN_WRITES: Duration = Duration::from_millis(1500);
 /// Time limits for all attempts to hand over together, and for one attempt.
 const HAND_OVER: Duration = Duration::from_secs(4);
 const ONE_HAND_OVER: Duration = Duration::from_millis(1200);
+/// The time in which the followers hear of a new leader, and get the answers to their last writes to the old one.
+const LAST_FORWARDS: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(2);
 /// How often a leader in alarm looks for a member that can take over.
 const GIVE_WAY: Duration = Duration::from_millis(500);
@@ -107,6 +109,23 @@ impl LeaderTransfer {
             None => format!("there is no leader after {timeout:?}"),
         };
         Err(Error::Unknown { why })
+    }
+
+    /// Like [`Self::give_up`], for a node that closes its connections next. The followers forward their writes to it
+    /// until they hear of its successor, and a write whose connection closes has an unknown outcome.
+    pub async fn give_up_for_good(&self, why: &str) {
+        let (me, timing) = (self.consensus.me(), self.consensus.timing());
+        let has_led = self.consensus.view().leader == Some(me);
+        self.give_up(why).await;
+        if !has_led || self.leads() {
+            return;
+        }
+
+        let has_successor = || self.consensus.view().leader.is_some_and(|leader| leader != me);
+        if soon(Instant::now() + timing.prompt(), has_successor).await {
+            // The successor's first message is on its way to the others, too.
+            tokio::time::sleep(timing.allow(LAST_FORWARDS, 2)).await;
+        }
     }
 
     /// Checks whether the member that the operator asks for can lead, or finds one that can.

@@ -307,7 +307,7 @@ impl Node {
         self.shared.watching.end(Ended::Stopping);
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.set_condition(Condition::Stopping, true);
-        running.leader_transfer.give_up("before the stop").await;
+        running.leader_transfer.give_up_for_good("before the stop").await;
     }
 
     /// Returns when this member has known no leader for some election timeouts.
