@@ -28,6 +28,18 @@ kill_descendants() {
     done
 }
 
+# stop_descendants DIRECTORY: lets them clean up first, because a script may have started containers.
+stop_descendants() {
+    local pids deadline=$((SECONDS + EXIT_GRACE_SECONDS))
+    pids=$(descendants "$1")
+    # shellcheck disable=SC2086  # One argument for each id.
+    [ -z "$pids" ] || { kill -TERM $pids; kill -CONT $pids; } 2>/dev/null || true
+    while [ -n "$(descendants "$1")" ] && [ "$SECONDS" -lt "$deadline" ]; do
+        sleep 0.1
+    done
+    kill_descendants "$1"
+}
+
 # expect_no_descendants DIRECTORY
 expect_no_descendants() {
     local pid pids deadline=$((SECONDS + EXIT_GRACE_SECONDS))
@@ -40,14 +52,14 @@ expect_no_descendants() {
     [ -z "$pids" ]
 }
 
-# stop_with_owners DIRECTORY PID...: kills the descendants as soon as one of these processes has ended. A signal to
+# stop_with_owners DIRECTORY PID...: stops the descendants as soon as one of these processes has ended. A signal to
 # a single process, as `kill` or an editor sends it, reaches none of its children.
 stop_with_owners() {
     local owner
     while sleep 0.2; do
         for owner in "${@:2}"; do
             # A process of another user takes no signal.
-            kill -0 "$owner" || [ -d "/proc/$owner" ] || { kill_descendants "$1"; return; }
+            kill -0 "$owner" || [ -d "/proc/$owner" ] || { stop_descendants "$1"; return; }
         done
     done
 }
@@ -65,7 +77,7 @@ clean_up() {
     # People press Ctrl-C twice, and close the terminal.
     trap '' HUP INT PIPE TERM
     [ -z "${watchdog:-}" ] || kill "$watchdog" 2>/dev/null || true
-    kill_descendants "$1"
+    stop_descendants "$1"
     # Tests make directories read-only.
     chmod -R u+rwX "$1" 2>/dev/null || true
     rm -rf "$1"
