@@ -28,9 +28,9 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::commands::docs;
 use self::commands::{
-    alarm, bench, certs, del, doctor, du, elect, etcd, export, get, healthcheck, history, import, incr, lab,
-    leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve, revert, serve,
-    snapshot, status, template, top, txn, up, upgrade, users, watch,
+    alarm, bench, certs, compact, del, doctor, du, elect, etcd, export, get, healthcheck, history, import,
+    incr, lab, leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve, revert,
+    serve, snapshot, status, template, top, txn, up, upgrade, users, watch,
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
@@ -112,8 +112,10 @@ enum Command {
     Status(status::Status),
     /// List or clear the alarms that refuse writes
     Alarm(alarm::Alarm),
-    /// Show how much space the keys take, by prefix
+    /// Show how much space the keys take, by prefix, and their history
     Du(du::Du),
+    /// Delete the history of the keys, to free its space
+    Compact(compact::Compact),
     /// Show the busiest clients and key prefixes of the last ten seconds
     Top(top::Top),
     /// List, add, promote, replace or remove the members of a running cluster
@@ -196,6 +198,7 @@ impl Cli {
             Command::Status(status) => status.run(),
             Command::Alarm(alarm) => alarm.run(),
             Command::Du(du) => du.run(),
+            Command::Compact(compact) => compact.run(),
             Command::Top(top) => top.run(),
             Command::Member(member) => member.run(),
             Command::Snapshot(snapshot) => snapshot.run(),

@@ -1,5 +1,6 @@
 """Three nodes on hosts of their own, with the means to disturb each of them from outside."""
 
+import collections
 import contextlib
 import http.client
 import json
@@ -10,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 import threading
+import time
 
 from hosts import Hosts, run
 from testkit import eventually
@@ -25,6 +27,8 @@ class Nodes(contextlib.ExitStack):
         self.hosts, self.library, self.processes = Hosts(round_trips_ms), library, {}
         self.callback(self.hosts.close)
         self.over, self.threads = threading.Event(), []
+        # Further flags of each node, the login of the clients, and that of doctor.
+        self.flags, self.headers, self.login = collections.defaultdict(dict), {}, []
         for i in range(3):
             for place in ("disk", "audit"):
                 self.path(i, place).mkdir(parents=True)
@@ -59,6 +63,7 @@ class Nodes(contextlib.ExitStack):
             "cluster-secret-file": self.path(i, "secret"),
             "audit-log-file": self.path(i, "audit/log"),
             "log-segment-bytes": 4 << 20,
+            **self.flags[i],
         }
         faults = ["env", f"LD_PRELOAD={self.library}", f"FAULTS={self.path(i, '')}"]
         serve = [PROGRAM, "serve", *(f"--{name}={value}" for name, value in flags.items())]
@@ -69,6 +74,12 @@ class Nodes(contextlib.ExitStack):
         self.processes[i].send_signal(how)
         self.processes[i].wait()
 
+    def restart(self, i, **flags):
+        self.flags[i].update({name.replace("_", "-"): value for name, value in flags.items()})
+        self.stop(i, signal.SIGTERM)
+        self.start(i)
+        eventually(lambda: self.is_ready(i))
+
     def wipe(self, i):
         shutil.rmtree(self.path(i, "disk/data"))
 
@@ -76,7 +87,7 @@ class Nodes(contextlib.ExitStack):
         """The status and the body, or 0 without an answer."""
         with contextlib.closing(http.client.HTTPConnection(self.hosts.near(i), PORT, timeout=6)) as connection:
             try:
-                connection.request(method, path, body)
+                connection.request(method, path, body, self.headers)
                 response = connection.getresponse()
                 return response.status, response.read()
             except (OSError, http.client.HTTPException):
@@ -102,14 +113,41 @@ class Nodes(contextlib.ExitStack):
     def write(self, i, pause=0.05):
         self.repeat(lambda: self.ask(i, "PUT", "/key/load?forward=true", json.dumps("x" * 2000)), pause)
 
-    def drop(self, i, rule):
-        """Drops the matching packets from the other hosts."""
-        chain = f'chain in {{ type filter hook input priority 0; iifname "wan" {rule} drop; }}'
+    def drop(self, i, rule, source='iifname "wan"'):
+        """Drops the matching packets, by default only those from the other hosts."""
+        chain = f"chain in {{ type filter hook input priority 0; {source} {rule} drop; }}"
         subprocess.run(
             [*self.hosts.inside(i), "nft", "-f", "-"], input=f"table ip faults {{\n{chain}\n}}\n", text=True, check=True
         )
 
-    def doctor(self, i):
-        """The report through this one node. The advertised addresses cannot be reached from here."""
-        command = [PROGRAM, "doctor", "--output=json", f"--endpoint=http://{self.hosts.near(i)}:{PORT}"]
-        return json.loads(subprocess.run(command, capture_output=True, check=False).stdout or '{"findings": null}')
+    def doctor(self, *asked):
+        """The report through these nodes. The advertised addresses cannot be reached from here."""
+        endpoints = ",".join(f"http://{self.hosts.near(i)}:{PORT}" for i in asked)
+        command = [PROGRAM, "doctor", "--output=json", f"--endpoint={endpoints}", *self.login]
+        report = subprocess.run(command, capture_output=True, check=False).stdout
+        return json.loads(report or '{"findings": null, "verdict": null}')
+
+
+class Witness:
+    """A client that knows nothing of `doctor`, and writes and reads through the public port of each node."""
+
+    SECONDS = 10
+
+    def __init__(self, nodes):
+        self.results = [[], [], []]
+        for i in range(3):
+            nodes.repeat(lambda i=i: self.measure(nodes, i), 0.5)
+
+    def measure(self, nodes, i):
+        for method, body in [("PUT", "1"), ("PUT", "2"), ("GET", None)]:
+            query = "forward=true" if body else "consistency=linearizable"
+            status, _ = nodes.ask(i, method, f"/key/witness?{query}", body)
+            self.results[i].append((time.monotonic(), status in (200, 404)))
+            if nodes.over.is_set():
+                return
+
+    def failing(self, seconds=SECONDS):
+        """The nodes at which most requests of the last seconds have failed, unless that is over."""
+        since = time.monotonic() - seconds
+        recent = [[is_ok for at, is_ok in results if at >= since] for results in self.results]
+        return [i for i, oks in enumerate(recent) if oks and 2 * sum(oks) < len(oks) and not all(oks[-3:])]

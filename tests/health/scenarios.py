@@ -1,4 +1,7 @@
-"""Each fault returns the node to ask, and the cause and the nodes that the first finding must have."""
+"""Each fault returns the node to ask, and the cause and the nodes that the first finding must have.
+
+Meanwhile a separate client uses every node. Whenever most of its requests to one fail, the verdict must not be healthy.
+"""
 
 import argparse
 import contextlib
@@ -6,18 +9,21 @@ import itertools
 import json
 import os
 import pathlib
+import resource
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 
 from hosts import run
-from nodes import PROGRAM, Nodes
+from nodes import PORT, PROGRAM, Nodes, Witness
 from testkit import eventually, report_skip
 
 PROMISED_SECONDS = 15
 ANY = None
+ANY_CAUSE = "any"
 SCENARIOS = {}
 
 
@@ -171,6 +177,76 @@ def slow_leader_and_far_follower(nodes, *_):
     return 0, "slow-disk", [0]
 
 
+def hold_open(nodes, i, request):
+    """Sends a request, and keeps its connection until the scenario ends."""
+    with contextlib.suppress(OSError):
+        nodes.enter_context(socket.create_connection((nodes.hosts.near(i), PORT), timeout=2)).sendall(request)
+
+
+@scenario()
+def leaked_watches(nodes, leader, follower, _):
+    nodes.restart(follower, max_connections=64)
+    nodes.repeat(lambda: hold_open(nodes, follower, b"GET /v1/watch HTTP/1.1\r\nHost: a\r\n\r\n"), 0.05)
+    return leader, "connections", [follower]
+
+
+@scenario()
+def stalled_bodies(nodes, leader, follower, _):
+    nodes.restart(follower, max_inflight_requests=8)
+    head = b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n"
+    nodes.repeat(lambda: hold_open(nodes, follower, head), 0.1)
+    return leader, "requests-fail", [follower]
+
+
+@scenario(40)
+def tiny_timeout(nodes, leader, follower, _):
+    nodes.restart(follower, request_timeout_ms=10)
+    return leader, "requests-fail", [follower]
+
+
+@scenario()
+def no_file_descriptors(nodes, leader, follower, _):
+    # The connections of the members stay open, including the one on which the leader relays requests.
+    nodes.doctor(leader)
+    resource.prlimit(nodes.processes[follower].pid, resource.RLIMIT_NOFILE, (3, 3))
+    return leader, "requests-fail", [follower]
+
+
+@scenario()
+def filtered_clients(nodes, leader, follower, _):
+    nodes.drop(follower, f"tcp dport {PORT}", source='iifname != "wan"')
+    return (leader, follower), "endpoint", []
+
+
+@scenario()
+def other_token_key(nodes, leader, follower, _):
+    for i in range(3):
+        key = nodes.path(follower if i == follower else leader, "token.key")
+        if not key.exists():
+            run("openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", key)
+        nodes.restart(i, auth_token=f"jwt,sign-method=ES256,priv-key={key}")
+
+    root = {"name": "root", "password": "root"}
+    for path, body in [("user/add", root), ("user/grant", {"user": "root", "role": "root"}), ("enable", {})]:
+        assert nodes.ask(leader, "POST", f"/v3/auth/{path}", json.dumps(body))[0] == 200
+    token = json.loads(nodes.ask(leader, "POST", "/v3/auth/authenticate", json.dumps(root))[1])["token"]
+    nodes.path(leader, "password").write_text("root")
+    nodes.headers = {"Authorization": f"Bearer {token}"}
+    nodes.login = ["--user=root", f"--password-file={nodes.path(leader, 'password')}"]
+    return leader, "logins", [follower]
+
+
+@scenario()
+def rate_limit(nodes, leader, *_):
+    for i in range(3):
+        limits = ["rate", "100kbit", "burst", "3kb", "latency", "2s"]
+        run(*nodes.hosts.inside(i), "tc", "qdisc", "replace", "dev", "wan", "root", "tbf", *limits)
+    for _ in range(5):
+        findings = nodes.doctor(leader)["findings"]
+        assert "large-packets" not in json.dumps(findings), findings
+    return leader, ANY_CAUSE, ANY
+
+
 @scenario()
 def quiet_idle(nodes, leader, follower, _):
     nodes.repeat(lambda: nodes.ask(follower, "GET", "/key/a?min_revision=999999&timeout=2s"), 0)
@@ -216,25 +292,47 @@ def paste(nodes, asked, finding):
     return None
 
 
+def check_first_finding(nodes, asked, cause, faulty):
+    names = faulty and sorted(f"node-{i + 1}" for i in faulty)
+    deadline = time.monotonic() + PROMISED_SECONDS
+    while time.monotonic() < deadline:
+        findings = nodes.doctor(*asked)["findings"]
+        if cause is None and findings != []:
+            return findings or "no report"
+        first = (findings or [None])[0]
+        if first and names is not ANY and not set(first["nodes"]) <= set(names):
+            return {"blames a sound node": first}
+        if first and first["cause"] == cause and names in (ANY, sorted(first["nodes"])):
+            return paste(nodes, asked[0], first)
+        time.sleep(0.5)
+    return cause and (findings or "no findings")
+
+
+def check_verdict(nodes, asked, witness, began):
+    """Asks for as long as the witness fails, until it has done so for some seconds more than it must."""
+    while witness.failing(seconds=7) and time.monotonic() < began + Witness.SECONDS + 6:
+        is_due = time.monotonic() >= began + Witness.SECONDS and witness.failing()
+        if nodes.doctor(*asked)["verdict"] == "healthy" and is_due and witness.failing():
+            return {"healthy, although the witness fails at": witness.failing()}
+        time.sleep(0.5)
+    return None
+
+
 def play(name, library):
     """Returns what was wrong, or None."""
     inject, round_trips_ms = SCENARIOS[name]
     with Nodes(round_trips_ms, library) as nodes:
         time.sleep(3)
         asked, cause, faulty = inject(nodes, *nodes.roles())
-        names = faulty and sorted(f"node-{i + 1}" for i in faulty)
-        deadline = time.monotonic() + PROMISED_SECONDS
-        while time.monotonic() < deadline:
-            findings = nodes.doctor(asked)["findings"]
-            if cause is None and findings != []:
-                return findings or "no report"
-            first = (findings or [None])[0]
-            if first and names is not ANY and not set(first["nodes"]) <= set(names):
-                return {"blames a sound node": first}
-            if first and first["cause"] == cause and names in (ANY, sorted(first["nodes"])):
-                return paste(nodes, asked, first)
-            time.sleep(0.5)
-        return cause and (findings or "no findings")
+        asked = asked if isinstance(asked, tuple) else (asked,)
+        if cause is None:
+            return check_first_finding(nodes, asked, cause, faulty)
+
+        witness, began = Witness(nodes), time.monotonic()
+        wrong = cause != ANY_CAUSE and check_first_finding(nodes, asked, cause, faulty)
+        # The first request to a node that does not answer ends only now.
+        time.sleep(max(0, began + 7 - time.monotonic()))
+        return wrong or check_verdict(nodes, asked, witness, began)
 
 
 def main():

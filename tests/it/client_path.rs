@@ -1,13 +1,15 @@
-//! What only clients meet: a node without free connections, an endpoint that does not work, and a stranger at a
-//! member's advertised address.
+//! What only clients meet: a client that takes all connections, a node that fails its requests, an endpoint that does
+//! not work, and a stranger at a member's advertised address.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, PATIENCE, PATIENT, Raw, Request, bellwether, done, eventually, free_ports, others, told,
+    Cluster, PATIENCE, PATIENT, Raw, Request, as_user, bellwether, done, eventually, free_ports, others,
+    skip, told,
 };
 
 /// Waits until `doctor` has a finding of this cause.
@@ -29,36 +31,159 @@ fn stranger() -> (TcpListener, String) {
     (listener, url)
 }
 
+/// Sends a request from 127.0.0.`host`, and returns its status and the open connection.
+async fn send_from(host: u8, port: u16, request: &str) -> std::io::Result<(Option<u16>, Raw)> {
+    let mut raw = Raw::connect_from([127, 0, 0, host].into(), port).await?;
+    raw.send(format!("{request} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await;
+    Ok((raw.hear_head().await.status(), raw))
+}
+
+/// Opens watches from this address until one is refused.
+async fn leak(host: u8, port: u16) -> std::io::Result<Vec<Raw>> {
+    let mut leaked = Vec::new();
+    while let (Some(200), watch) = send_from(host, port, "GET /v1/watch").await? {
+        leaked.push(watch);
+    }
+    Ok(leaked)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
+    let cluster = Cluster::started(1, &[PATIENT, ("MAX_CONNECTIONS", "128")]).await;
+    cluster.wait_leader().await;
+    let port = cluster.port(0);
+    let Ok(leaked) = leak(2, port).await else { return skip("this system has no address 127.0.0.2") };
+    assert!((105..=112).contains(&leaked.len()), "{}", leaked.len());
+
+    // Refused connections that stay open take nothing from the others either.
+    let mut silent = Vec::new();
+    for _ in 0..50 {
+        silent.push(Raw::connect_from([127, 0, 0, 2].into(), port).await.expect("accepted"));
+    }
+    cluster.post(0, "/v1/leases?ttl=1m", "").await.expect(200);
+    cluster.get(0, "/readyz").await.expect(200);
+    assert_eq!(send_from(2, port, "GET /readyz").await.expect("accepted").0, Some(503));
+
+    // A connection of this test that has ended meanwhile frees a place, so the leak goes on, as a real one does.
+    let more = parking_lot::Mutex::new(leaked);
+    eventually(PATIENCE, || async {
+        let leaked = leak(2, port).await.expect("accepted");
+        more.lock().extend(leaked);
+        let report = told(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
+        report.contains("serious: node-1 refuses new connections from 127.0.0.2.").then_some(()).ok_or(report)
+    })
+    .await;
+    assert_eq!(cluster.log(0).matches("Refusing new connections from 127.0.0.2").count(), 1);
+
+    let top: Value =
+        serde_json::from_str(&done(&["top", "--json", "--endpoint", &cluster.url(0)])).expect("JSON");
+    let (worst, own) = (&top["usage"][0], &top["usage"][1]);
+    assert_eq!((&worst["address"], &worst["watches"]), (&json!("127.0.0.2"), &json!(more.lock().len())));
+    assert!(worst["sentBytesPerSecond"].as_u64() > Some(0), "{top}");
+    assert_eq!((&own["address"], &own["leases"]), (&json!("127.0.0.1"), &json!(1)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_free_connections_says_so_and_stays_alive() {
     let cluster = Cluster::started(3, &[PATIENT, ("MAX_CONNECTIONS", "32")]).await;
     let leader = cluster.wait_leader().await;
     let full = others(leader)[0];
+    if Raw::connect_from([127, 0, 0, 2].into(), cluster.port(full)).await.is_err() {
+        return skip("this system has no address 127.0.0.2");
+    }
 
-    // A connection that ends meanwhile frees a place, so the leak goes on, as a real one does.
     let leaked = parking_lot::Mutex::new(Vec::new());
     eventually(PATIENCE, || async {
-        for _ in 0..8 {
-            let mut watch =
-                Raw::request(cluster.port(full), b"GET /v1/watch HTTP/1.1\r\nHost: a\r\n\r\n").await;
-            if watch.hear_head().await.status() == Some(200) {
-                leaked.lock().push(watch);
-            }
+        for host in 2..6 {
+            let watches = leak(host, cluster.port(full)).await.expect("accepted");
+            leaked.lock().extend(watches);
         }
         let output = bellwether(&["doctor", "--endpoint", &cluster.url(leader)]);
         let expected = format!("serious: {} refuses new clients.", cluster.name(full));
-        if told(&output).contains(&expected) { Ok(()) } else { Err(told(&output)) }
+        let ready = cluster.get(full, "/readyz").await.text();
+        let is_full = told(&output).contains(&expected) && ready.contains("all 32 connections are in use");
+        if is_full { Ok(()) } else { Err(told(&output) + &ready) }
     })
     .await;
 
     cluster.get(full, "/livez").await.expect(200);
-    let ready = cluster.get(full, "/readyz").await.expect(503).text();
-    assert!(ready.contains("all 32 connections are in use"), "{ready}");
     assert_eq!(finding(&cluster.url(full), "connections").await["nodes"], json!([cluster.name(full)]));
     assert_eq!(cluster.log(full).matches("Refusing new clients").count(), 1);
 
     drop(leaked);
     cluster.ask_until(full, Request::get("/readyz"), 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_slow_bodies_leaves_requests_for_others_and_its_refusals_are_a_finding() {
+    let cluster = Cluster::started(1, &[PATIENT, ("MAX_INFLIGHT_REQUESTS", "16")]).await;
+    cluster.wait_leader().await;
+    let port = cluster.port(0);
+    if Raw::connect_from([127, 0, 0, 2].into(), port).await.is_err() {
+        return skip("this system has no address 127.0.0.2");
+    }
+
+    let stalled = parking_lot::Mutex::new(Vec::new());
+    let title = eventually(PATIENCE, || async {
+        for _ in 0..20 {
+            let mut raw = Raw::connect_from([127, 0, 0, 2].into(), port).await.expect("accepted");
+            raw.send(b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n").await;
+            stalled.lock().push(raw);
+        }
+        cluster.put(0, "/key/b", "1").await.expect(200);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let report = cluster.get(0, "/v1/diagnosis").await.json();
+        let findings = report["findings"].as_array().expect("a list");
+        let found =
+            findings.iter().find(|it| it["evidence"].as_str().is_some_and(|it| it.contains("status 429")));
+        found.map(|it| it["title"].clone()).ok_or(format!("{:#}", report["findings"]))
+    })
+    .await;
+    assert_eq!(title, "node-1 refuses or times out most requests.");
+    assert!(cluster.get(0, "/metrics").await.text().contains("bellwether_responses_total{status=\"429\"}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_that_clients_ask_for_are_no_failures() {
+    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let follower = others(cluster.wait_leader().await)[0];
+
+    let seconds = eventually(PATIENCE, || async {
+        cluster.put(follower, "/key/a", "1").await.expect(503);
+        cluster.get(follower, "/key/a?min_revision=999&timeout=50ms").await.expect(504);
+        cluster.get(follower, "/key/a").await.expect(404);
+        let facts = cluster.get(follower, "/v1/facts").await.json();
+        let seconds = facts["responses"].as_array().expect("a list").clone();
+        let busy = seconds.iter().filter(|second| second["served"] != 0).count();
+        if busy >= 2 { Ok(seconds) } else { Err(facts["responses"].to_string()) }
+    })
+    .await;
+    assert!(seconds.iter().all(|second| second["failed"] == 0), "{seconds:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_write_counts_as_a_write_and_a_hint_has_the_flags_of_the_command() {
+    let cluster = Cluster::started(1, &[PATIENT]).await;
+    cluster.wait_leader().await;
+    let url = cluster.url(0);
+    let missing = told(&bellwether(&["history", "folder/", "--endpoint", &url]));
+    assert!(missing.contains(&format!("`bellwether ls --endpoint {url} -- folder/`")), "{missing}");
+
+    for (path, body) in [
+        ("user/add", json!({"name": "root", "password": "root"})),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("enable", json!({})),
+    ] {
+        cluster.post(0, &format!("/v3/auth/{path}"), &body.to_string()).await.expect(200);
+    }
+    let anonymous = async || {
+        let top = cluster.ask(0, as_user(Request::get("/v1/top"), "root")).await.expect(200).json();
+        let clients = top["clients"].as_array().expect("a list");
+        clients.iter().find(|client| client["user"].is_null()).map(|client| client["reads"].clone())
+    };
+    let reads = anonymous().await;
+    cluster.put(0, "/key/a", "1").await.expect(401);
+    assert_eq!(anonymous().await, reads);
 }
 
 #[tokio::test(flavor = "multi_thread")]

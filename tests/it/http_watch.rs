@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Events, PATIENCE, Request, Rng, env_number, seed};
+use crate::support::{Cluster, Events, PATIENCE, Raw, Request, Rng, env_number, seed};
 
 /// Rounds in which the leader is killed. `TEST_WATCH_ROUNDS=10` runs longer.
 const DEFAULT_ROUNDS: u64 = 3;
@@ -192,4 +192,25 @@ async fn a_watch_goes_on_at_another_node_and_misses_nothing() {
     let seen: Vec<&Value> =
         watcher.seen.iter().flat_map(|event| event["changes"].as_array().expect("changes")).collect();
     assert_eq!(seen, expected);
+}
+
+/// The next node may already have compacted the changes of other keys.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_node_moves_the_cursors_of_its_quiet_watches() {
+    let node = Cluster::started(1, &[]).await;
+    let before = node.put(0, "/key/other", "1").await.expect(200).etag().expect("a revision");
+    let mut stream = Raw::request(node.port(0), b"GET /v1/watch?prefix=a/ HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    let poll = format!("GET /v1/changes?prefix=a/&since={before}&wait=60s HTTP/1.1\r\nHost: a\r\n\r\n");
+    let mut poll = Raw::request(node.port(0), poll.as_bytes()).await;
+    node.wait_text(0, "/metrics", "bellwether_watchers 2").await;
+
+    // A third watch shows when the change has reached all of them.
+    let mut witness = Events::open(node.port(0), "/v1/watch?key=other", None).await.expect("a stream");
+    let after = node.put(0, "/key/other", "2").await.expect(200).etag().expect("a revision");
+    witness.next().await.expect("the change");
+    node.stop(0).await;
+
+    let (stream, poll) = (stream.hear_end().await.text(), poll.hear_end().await.text());
+    assert!(stream.contains(&format!("id: {after}\n")), "{stream}");
+    assert!(poll.contains(&format!("\"next\":{after}")), "{poll}");
 }

@@ -19,6 +19,7 @@ mod command_line;
 mod commands_data;
 mod commands_keys;
 mod commands_long_running;
+mod compaction;
 mod console;
 mod directory_validation;
 mod disk_faults;

@@ -14,7 +14,8 @@ async fn a_connection_to_the_wrong_member_is_given_up() {
 
     proxy.lead_to(cluster.port(other));
     proxy.cut_connections();
-    cluster.wait_told(leader, "is meant for member").await;
+    let (meant, found) = (cluster.name(follower), cluster.name(other));
+    cluster.wait_told(leader, &format!("the address of {meant} leads to another member, {found}")).await;
     proxy.lead_to(cluster.port(follower));
     cluster.ask_until(leader, Request::put("/key/after?ack=all&timeout=1000", "1"), 200).await;
     cluster.wait_equal_hashes().await;

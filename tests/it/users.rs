@@ -199,14 +199,18 @@ async fn a_simple_token_is_valid_for_as_long_as_the_setting_says() {
 
 /// etcd's Go client ends its watches if a login fails with one of etcd's own texts.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_without_a_majority_fails_in_other_words_than_etcds() {
+async fn without_a_majority_a_known_password_works_and_another_fails_in_other_words_than_etcds() {
     let cluster = Cluster::started(2, &[]).await;
     cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
     ask_everybody(&cluster, &[]).await;
     cluster.kill9(1);
-    let refused =
-        call(&cluster, 0, "", "auth/authenticate", json!({"name": "root", "password": "root"})).await;
-    let refused = refused.expect(503).json();
+    let log_in = async |password: &str| {
+        call(&cluster, 0, "", "auth/authenticate", json!({"name": "root", "password": password})).await
+    };
+    let token = log_in("root").await.expect(200).json()["token"].as_str().expect("a token").to_owned();
+    cluster.ask(0, Request::get("/v1/facts").header("authorization", token)).await.expect(200);
+
+    let refused = log_in("newer").await.expect(503).json();
     assert_eq!(refused["code"], Code::Unavailable as i32);
     assert!(refused["message"].as_str().is_some_and(|text| text.starts_with("no login now: ")), "{refused}");
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use bellwether_base::clients::{Held, Resource};
+use bellwether_base::env::net::Remote;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_node::Node;
@@ -17,7 +19,7 @@ use bellwether_node::Node;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Limit of streams, downloads and waiting calls on one member. Each of them takes a few kilobytes of memory.
-const MAX_LONG_CALLS: usize = 16 * 1024;
+pub const MAX_LONG_CALLS: usize = 16 * 1024;
 
 /// The metric `requests_inflight` is also the counter.
 pub struct Admission {
@@ -26,7 +28,10 @@ pub struct Admission {
 }
 
 /// A place within the limit. Dropping the permit frees the place.
-pub struct Permit<'a>(&'a Admission);
+pub struct Permit<'a> {
+    admission: &'a Admission,
+    _share: Option<Held>,
+}
 
 impl Admission {
     fn new(max: usize, metrics: Arc<Metrics>) -> Self {
@@ -41,7 +46,7 @@ impl Admission {
     pub fn enter(&self) -> Result<Permit<'_>> {
         let others = self.metrics.requests_inflight.inc() as usize;
         // The permit exists before the check, so that a refused request frees its place, too.
-        let permit = Permit(self);
+        let permit = Permit { admission: self, _share: None };
         if others < self.max {
             return Ok(permit);
         }
@@ -49,11 +54,24 @@ impl Admission {
         let why = format!("the node already handles {} requests", self.max);
         Err(Error::Overloaded { why, retry_after: RETRY_AFTER })
     }
+
+    /// Like [`Admission::enter`], but keeps a part of the limit for other clients.
+    pub fn enter_for(&self, client: Option<&Arc<Remote>>) -> Result<Permit<'_>> {
+        let mut permit = self.enter()?;
+        let Some(client) = client else { return Ok(permit) };
+        let share = self.metrics.clients.usage_of(client.address.ip()).take(Resource::Requests, self.max);
+        permit._share = Some(share.map_err(|_| {
+            self.metrics.refuse("inflight");
+            let why = format!("this client already has its share of the node's {} requests", self.max);
+            Error::Overloaded { why, retry_after: RETRY_AFTER }
+        })?);
+        Ok(permit)
+    }
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.0.metrics.requests_inflight.dec();
+        self.admission.metrics.requests_inflight.dec();
     }
 }
 

@@ -21,6 +21,11 @@ pub struct FromSocket;
 #[derive(Clone, Copy)]
 pub struct IsTransfer;
 
+/// Marks a refusal that the client has asked for, such as that of a write which a follower must not forward. Unlike
+/// other responses with its status, it is no sign of a fault.
+#[derive(Clone, Copy)]
+pub struct ByDesign;
+
 /// The body of an application's answer.
 pub enum ReplyBody {
     /// One message, followed by trailers: the reply to a unary call, which needs no memory on the heap.

@@ -11,7 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use http::{Extensions, HeaderMap, HeaderName, header};
 
 use bellwether_base::env::net::Remote;
-use bellwether_base::error::Result;
+use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_node::session::{Credentials, ReadOptions, Session};
 
@@ -85,12 +85,16 @@ pub async fn identify(
     if !session.auth_enabled() {
         return Ok(session);
     }
+    let note_denial = |session: &Session, error: &Error| match right {
+        Right::Write => session.note_denied_write(method, path, error),
+        _ => session.note_denial(method, path, error),
+    };
     let session = match head.credentials().and_then(|sent| session.identified_before(sent)) {
         Some(known) => known,
         // On the heap, because otherwise each request would carry the state of a login.
         None => match Box::pin(caller(&session, head)).await {
             Err(_) if right == Right::None => session,
-            caller => caller.inspect_err(|error| session.note_denial(method, path, error))?,
+            caller => caller.inspect_err(|error| note_denial(&session, error))?,
         },
     };
     // The session judges which keys a user may read or write.
@@ -98,7 +102,7 @@ pub async fn identify(
         // This member may not have the newest users and permissions yet.
         let newest = ReadOptions::newest(false, session.config().request_timeout);
         Box::pin(session.readable(newest)).await?;
-        session.require_root().inspect_err(|error| session.note_denial(method, path, error))?;
+        session.require_root().inspect_err(|error| note_denial(&session, error))?;
     }
     Ok(session)
 }

@@ -51,6 +51,9 @@ advice! {
     /// For a restored node that none of its peers has joined.
     AWAIT_PEERS = "it serves alone since its restore: start the nodes in its PEERS";
 
+    /// The beginning of the reason why a read replica is not ready as a voter.
+    IS_LEARNER = "this node is a learner";
+
     /// For nodes without a cluster, if the only data is that which a former member has left in a subdirectory.
     RESTORE_KEPT_DATA = "Start a node that still has the cluster. If there is none, make a backup of that \
         subdirectory with `bellwether snapshot save FILE --data-dir SUBDIRECTORY`, and restore it. To begin without \

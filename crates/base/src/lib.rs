@@ -9,14 +9,17 @@
 //! - [`error`]: the reasons for which a request fails. Each tells the caller whether anything may have changed.
 //! - [`advice`]: what an operator should do with a data directory.
 //! - [`proto`]: the messages of the log, of the data directory, and between members.
+//! - [`clients`]: what each client uses of a node's limits.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 pub mod advice;
+pub mod clients;
 pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
 pub mod metrics;
 pub mod proto;
+pub mod size;
 pub mod types;

@@ -1,10 +1,10 @@
-//! The node's counters and histograms, with names for Prometheus. This module depends on no other, so every
-//! module may count.
+//! The node's counters and histograms, with names for Prometheus. Every module may count.
 
 mod calls;
 mod peers;
 pub mod quantile;
 pub mod requests;
+pub mod responses;
 pub mod scrape;
 mod timings;
 mod traffic;
@@ -15,6 +15,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+
+use self::responses::Responses;
+use crate::clients::Clients;
 
 pub use calls::{CallLabels, CallMetrics, GrpcMetrics};
 pub use peers::{PeerMetrics, Peers};
@@ -64,6 +67,8 @@ pub struct Metrics {
     pub requests_inflight: Gauge,
     pub request_seconds: Family<RequestLabels, Histogram, fn() -> Histogram>,
     pub refused: Family<RefusalLabels, Counter>,
+    pub responses: Responses,
+    pub clients: Clients,
     /// Requests that were not done when their time was up.
     pub request_timeouts: Counter,
     /// The open streams of watches, and the watches on these streams.
@@ -195,6 +200,8 @@ impl Default for Metrics {
             requests_inflight: Gauge::default(),
             request_seconds: Family::new_with_constructor(request_histogram),
             refused: Family::default(),
+            responses: Responses::default(),
+            clients: Clients::default(),
             request_timeouts: Counter::default(),
             watch_streams: Gauge::default(),
             watchers: Gauge::default(),
@@ -263,6 +270,7 @@ impl Metrics {
 
     fn register_server(&self, registry: &mut Registry) {
         registry.register("connections", "Open connections of clients and peers", self.connections.clone());
+        self.responses.register(registry);
         registry.register("requests_inflight", "Client requests in progress", self.requests_inflight.clone());
         registry.register_with_unit(
             "request_duration",

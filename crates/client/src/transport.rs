@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bellwether_x509::ConnectFault;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -153,7 +154,7 @@ impl Transport {
         url.starts_with("https:") && !self.pool.tls.trusts_anybody
     }
 
-    /// The same connections without the login.
+    /// A transport that shares these connections, but sends no login.
     pub(crate) fn anonymous(&self) -> Self {
         Self { pool: self.pool.clone(), authorization: None, member: None }
     }
@@ -211,9 +212,5 @@ fn build(node: &str, ask: &Ask) -> Result<Request<Full<Bytes>>, SendError> {
 
 /// The innermost cause of an error: "Connection refused" says more than "client error (Connect)".
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut inner = error;
-    while let Some(source) = inner.source() {
-        inner = source;
-    }
-    inner.to_string()
+    ConnectFault::describe(error)
 }

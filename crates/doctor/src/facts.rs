@@ -29,6 +29,9 @@ pub struct Survey {
 pub struct Unanswered {
     pub url: String,
     pub why: String,
+    /// The client has rejected the certificate at this URL for its age.
+    #[serde(skip)]
+    pub has_expired: bool,
 }
 
 /// The measurements of one node.
@@ -38,6 +41,8 @@ pub struct Facts {
     pub node_id: String,
     pub member_id: Option<String>,
     pub cluster_id: Option<String>,
+    /// `BELLWETHER_CLUSTER_NAME`
+    pub cluster_name: Option<String>,
     pub version: String,
     pub uptime_seconds: u64,
     pub leader_id: Option<String>,
@@ -79,6 +84,13 @@ pub struct Facts {
     /// The load of the last ten seconds, and the client with the most requests. Only the role root gets them.
     pub requests_per_second: f64,
     pub busiest_client: Option<Client>,
+    /// The responses to clients in each of the last ten seconds, the oldest first, without those before the present
+    /// leader was known. The status is that of the last failed one, or 0 if the client got no response.
+    pub responses: Vec<Responses>,
+    pub last_failed_status: u16,
+    /// The time for which this node has known its present leader.
+    pub leader_known_seconds: Option<u64>,
+    pub most_connections: Option<ConnectionHolder>,
     /// The open connections of clients and members, and the number from which new clients are refused.
     pub connections: u64,
     pub max_connections: Option<u64>,
@@ -117,6 +129,10 @@ pub struct Facts {
     pub keys: u64,
     /// The size of the keys and their history, which the quota limits.
     pub store_bytes: u64,
+    /// The replaced values and deletions of which that history consists.
+    pub old_versions: u64,
+    /// The size of the table and the log on disk.
+    pub disk_bytes: Option<u64>,
     pub quota_bytes: Option<u64>,
     pub free_disk_bytes: Option<u64>,
     pub min_free_bytes: u64,
@@ -134,6 +150,28 @@ pub struct Facts {
     /// The reason why the audit log cannot be written now, and the records dropped since the start.
     pub audit_error: Option<String>,
     pub audit_records_lost: u64,
+}
+
+/// The responses of one second. Health checks, and refusals that the client has asked for, do not count.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Responses {
+    pub served: u64,
+    /// With status 429 or 5xx, or without a response.
+    pub failed: u64,
+    /// Tokens and TLS handshakes that were not accepted.
+    pub rejected: u64,
+}
+
+/// The client with the most connections.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ConnectionHolder {
+    /// Only the role root gets it.
+    pub address: Option<String>,
+    pub connections: u64,
+    /// It gets no further connection.
+    pub is_refused: bool,
 }
 
 /// A test of what clients get. It changes no key and no revision.
@@ -198,6 +236,10 @@ pub struct Member {
     /// The reason why the last ping failed, and its kind if the member's process has answered.
     pub failure: Option<String>,
     pub refusal: Option<Refusal>,
+    /// No process listens at the member's address.
+    pub refuses_connections: bool,
+    /// The time for which all pings have failed, at most since the start of the node that reports.
+    pub silent_seconds: Option<u64>,
     /// Of the last 30 pings, those that took much longer than most others.
     pub late_pings: u64,
     /// In the last probe, a large ping was lost while small ones arrived.
@@ -217,6 +259,8 @@ pub enum Refusal {
     Certificate,
     /// It has started on an empty directory.
     NoData,
+    /// The address leads to another member.
+    OtherMember,
     #[serde(other)]
     Unknown,
 }

@@ -27,7 +27,8 @@ use std::cmp::Reverse;
 use cluster::Cluster;
 pub use conflict::{Conflict, Side, SideNode};
 pub use facts::{
-    Attempt, Certificate, Client, Episodes, Facts, Latency, Member, Probe, Refusal, Survey, Unanswered,
+    Attempt, Certificate, Client, ConnectionHolder, Episodes, Facts, Latency, Member, Probe, Refusal,
+    Responses, Survey, Unanswered,
 };
 pub use report::{Cause, Finding, Report, Severity, Verdict};
 

@@ -67,6 +67,7 @@ pub enum Cause {
     DiskSpace,
     Memory,
     Certificate,
+    Connections,
     HeavyClient,
     CpuStarved,
     PacketLoss,
@@ -86,6 +87,6 @@ pub enum Cause {
     SlowRequests,
     NotExamined,
     DamagedDisk,
-    Connections,
     Endpoint,
+    Logins,
 }

@@ -294,7 +294,8 @@ fn a_certificate_is_judged_by_the_share_of_its_lifetime() {
 fn an_unusable_endpoint_is_a_finding_unless_its_node_has_one() {
     let mut survey = healthy(3);
     survey.facts[0].members[2].url = "http://host-3:4000".to_owned();
-    let unusable = |url: &str| vec![Unanswered { url: url.to_owned(), why: "refused".to_owned() }];
+    let unusable =
+        |url: &str| vec![Unanswered { url: url.to_owned(), why: "refused".to_owned(), has_expired: false }];
     for (url, node) in [("http://host-3:4000", "node-3"), ("http://tunnel:1", "")] {
         let mut survey = Survey { unusable: unusable(url), ..survey.clone() };
         assert_eq!(found(&survey), [(Cause::Endpoint, node.to_owned())]);
@@ -303,4 +304,50 @@ fn an_unusable_endpoint_is_a_finding_unless_its_node_has_one() {
         survey.facts[0].members[2].silent = true;
         assert_eq!(found(&survey), [(Cause::MemberDown, "node-3".to_owned())]);
     }
+}
+
+/// Each pair is the served and the failed responses of one second.
+fn responses(seconds: &[(u64, u64)]) -> Vec<Responses> {
+    seconds.iter().map(|&(served, failed)| Responses { served, failed, rejected: 0 }).collect()
+}
+
+#[test]
+fn failed_responses_are_a_finding_if_they_last() {
+    let judged = |seconds: &[(u64, u64)]| {
+        let mut survey = healthy(3);
+        survey.facts[1].responses = responses(seconds);
+        let first = diagnose(&survey, &[]).findings.into_iter().next()?;
+        assert_eq!((first.cause, first.nodes), (Cause::RequestsFail, vec!["node-2".to_owned()]));
+        Some(first.severity)
+    };
+    let (calm, idle) = ((50, 0), (0, 0));
+    assert_eq!(judged(&[calm, calm, (1, 9), (1, 9), (1, 9)]), Some(Severity::Serious));
+    assert_eq!(judged(&[(0, 1), idle, idle, idle, idle, (0, 1), idle, idle, idle]), Some(Severity::Serious));
+    assert_eq!(judged(&[(900, 2); 10]), Some(Severity::Warning), "one client among many");
+    assert_eq!(judged(&[calm, (0, 500), (20, 100), calm]), None, "a burst");
+    assert_eq!(judged(&[(0, 9), (0, 9), (0, 9), calm, calm, calm]), None, "it is over");
+}
+
+#[test]
+fn rejected_tokens_degrade_the_cluster_only_if_they_are_most() {
+    for (served, verdict) in [(1, Verdict::Degraded), (100, Verdict::Healthy)] {
+        let mut survey = healthy(3);
+        survey.facts[2].responses = vec![Responses { served, failed: 0, rejected: 5 }; 5];
+        assert_eq!(found(&survey), [(Cause::Logins, "node-3".to_owned())]);
+        assert_eq!(diagnose(&survey, &[]).verdict, verdict);
+    }
+}
+
+#[test]
+fn failures_that_ended_with_an_election_have_a_known_cause() {
+    let mut survey = healthy(3);
+    survey.facts[0].failures =
+        Some(Episodes { count: 50, recent: 50, recent_seconds: 20, ago_seconds: 3, worst_ms: 1.0 });
+    let mut first_with = |leader_known_seconds| {
+        survey.facts[0].leader_known_seconds = Some(leader_known_seconds);
+        let first = diagnose(&survey, &[]).findings.remove(0);
+        (first.severity, first.advice.starts_with("No rule knows"))
+    };
+    assert_eq!(first_with(3), (Severity::Warning, false));
+    assert_eq!(first_with(15), (Severity::Serious, true));
 }

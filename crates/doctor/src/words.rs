@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+pub use bellwether_base::size::size;
+
 /// `a`, `a and b`, `a, b and c`.
 pub fn list(names: &[String]) -> String {
     match names {
@@ -33,14 +35,6 @@ pub fn span(seconds: u64) -> String {
     let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
     let (length, unit) = units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1, "second"));
     count(seconds / length, unit)
-}
-
-pub fn size(bytes: u64) -> String {
-    let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    match units.into_iter().find(|(length, _)| bytes >= *length) {
-        Some((length, unit)) => format!("{:.1} {unit}", bytes as f64 / length as f64),
-        None => count(bytes, "byte"),
-    }
 }
 
 /// The text as one word of a shell. Only a NUL cannot be quoted, and no path or URL has one.

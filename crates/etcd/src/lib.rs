@@ -194,7 +194,7 @@ impl Api {
         work: impl FnOnce(Api, Q) -> F,
     ) -> Result<T, Status> {
         let began = self.begin(call);
-        let admitted = match self.enter(head.headers) {
+        let admitted = match self.enter(head) {
             Ok(permit) => self.identified(call, head).await.map(|api| (permit, api)),
             Err(refused) => Err(refused),
         };
@@ -241,9 +241,9 @@ impl Api {
         self.session.metrics().request_seconds.get_or_create(&labels).observe(seconds);
     }
 
-    fn enter(&self, headers: &HeaderMap) -> Result<Permit<'_>> {
-        self.require_leader(headers)?;
-        Ok(self.common.admission.enter()?)
+    fn enter(&self, head: Head<'_>) -> Result<Permit<'_>> {
+        self.require_leader(head.headers)?;
+        Ok(self.common.admission.enter_for(head.remote)?)
     }
 
     /// These services for the user who sent the request.

@@ -85,7 +85,7 @@ impl Api {
         F: Future<Output = ()> + Send + 'static,
     {
         let _permit = self.common.long_calls.enter().map_err(Refused::Other)?;
-        drop(self.enter(request.metadata().as_ref())?);
+        drop(self.enter(Head::of(&request))?);
         let api = self.identified(call, Head::of(&request)).await?;
         let timeout = timeout_of(request.metadata().as_ref());
         let (sender, answer) = oneshot::channel();
@@ -112,7 +112,7 @@ impl Api {
         let call = calls::call_of(request.extensions());
         let began = self.begin(call);
         let permit = self.common.long_calls.enter().map_err(|error| Refused::Other(error).in_stream())?;
-        drop(self.enter(request.metadata().as_ref()).map_err(Refused::in_stream)?);
+        drop(self.enter(Head::of(&request)).map_err(Refused::in_stream)?);
         let api = match self.identified(call, Head::of(&request)).await {
             // As in etcd, such a client may open a stream of watches, but none of its watches is created.
             Err(Refused::Unauthorized(_)) if call.label() == WATCH => self.clone(),

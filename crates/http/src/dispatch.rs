@@ -108,13 +108,13 @@ impl Dispatcher {
         remote: Option<&Arc<Remote>>,
         request: http::Request<B>,
     ) -> ApiResult {
+        let (mut parts, body) = request.into_parts();
+        let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
         let _permit = match surface.terms.limit {
-            Limit::Requests => Some(self.admission.enter()?),
+            Limit::Requests => Some(self.admission.enter_for(head.remote)?),
             Limit::None | Limit::LongCalls => None,
         };
 
-        let (mut parts, body) = request.into_parts();
-        let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
         let route = (parts.method.as_str(), parts.uri.path());
         let session = credentials::identify(&self.session, head, surface.terms.right, route).await?;
         // The id helps to impersonate a member, so routes without a login neither show nor confirm it.

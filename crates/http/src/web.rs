@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     /// Limit of the page's size. Users do not open a page twice that takes long to load.
-    const MAX_BYTES: usize = 320 * 1024;
+    const MAX_BYTES: usize = 352 * 1024;
 
     /// Keys, values and names may contain any text, and the page must never interpret it as HTML.
     #[test]

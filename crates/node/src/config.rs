@@ -65,6 +65,8 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// `METRICS_NEED_LOGIN`
     pub metrics_need_login: bool,
+    /// `CLUSTER_NAME`
+    pub cluster_name: Option<String>,
     /// `PORT`
     pub port: u16,
     /// The additional addresses of this node, and its URLs for clients.

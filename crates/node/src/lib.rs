@@ -121,6 +121,7 @@ struct Shared {
     last_backup: LastBackup,
     logins: Arc<session::Logins>,
     backups: session::Backups,
+    lease_owners: session::LeaseOwners,
     requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,
     guard: Arc<Guard>,

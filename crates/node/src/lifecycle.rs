@@ -31,7 +31,7 @@ use super::membership::guard::{Guard, evidence};
 use super::membership::takeover;
 use super::reads::Reads;
 use super::requests::Requests;
-use super::session::{Backups, Logins};
+use super::session::{Backups, LeaseOwners, Logins};
 use super::vitals::Vitals;
 use super::watch::Ended;
 use super::{Node, Shared, watch};
@@ -53,6 +53,9 @@ const LAST_EVENT: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// How often it is looked whether something has ended this node.
 const FAILURE_CHECK: Duration = Duration::from_millis(200);
+
+/// A node that has failed to create a file may have deleted one or two since then.
+const FEW_INODES: u64 = 4;
 
 /// The tasks of a running node. All have one type, for which tokio's code is compiled once.
 #[derive(Default)]
@@ -101,8 +104,13 @@ fn table_index(store: &Store) -> LogIndex {
 }
 
 /// An error of the disk, and what to do about it.
-fn with_advice(error: &io::Error) -> String {
+fn with_advice(error: &io::Error, disk: &dyn Disk) -> String {
     match error.kind() {
+        // The kernel has one error for both shortages.
+        io::ErrorKind::StorageFull if disk.free_inodes().is_some_and(|free| free < FEW_INODES) => format!(
+            "the disk of DATA_DIR has run out of inodes (`df -i`): {error}. Delete unused files outside of DATA_DIR \
+             on that file system, and start this node again"
+        ),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             format!("the disk of DATA_DIR is full: {error}. {FREE_SPACE}")
         }
@@ -133,7 +141,7 @@ impl Node {
         takeover::check_present(&directory.identity, world.etcd.as_ref())?;
         let opened = start_storage(directory, &config, &world, &metrics);
         let (identity, log, store) =
-            opened.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+            opened.map_err(|error| io::Error::new(error.kind(), with_advice(&error, disk.as_ref())))?;
 
         let faults = match config.lab || !config.replication_delay.is_zero() {
             true => Faults::possible(config.replication_delay),
@@ -158,6 +166,7 @@ impl Node {
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
             backups: Backups::default(),
+            lease_owners: LeaseOwners::default(),
             requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,
             jumping_clock,
@@ -191,7 +200,8 @@ impl Node {
     ) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
             let departed = departure::complete(&config, &world).await;
-            departed.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
+            departed
+                .map_err(|error| io::Error::new(error.kind(), with_advice(&error, world.disk.as_ref())))?;
 
             let open = || {
                 let (config, of_node, metrics) = (config.clone(), world.clone(), metrics.clone());
@@ -205,8 +215,9 @@ impl Node {
                 return Err(error);
             };
             let repaired = repair_table(&config, &world, cause).await;
-            repaired.map_err(|error| io::Error::new(error.kind(), with_advice(&error)))?;
-            open().await?
+            repaired
+                .map_err(|error| io::Error::new(error.kind(), with_advice(&error, world.disk.as_ref())))?;
+            open().await?.inspect(|node| node.shared.vitals.note_repair())
         })
     }
 
@@ -266,8 +277,10 @@ impl Node {
     /// The end that the storage calls for, if any. Consensus reports a failure of the storage in its own terms, and
     /// each cause here makes those after it fail, too.
     fn exit_for_storage(&self) -> Option<Exit> {
-        let Shared { directory, log, store, .. } = &*self.shared;
-        let failed = |error: io::Error| Exit::Failed(format!("this node stopped: {}", with_advice(&error)));
+        let Shared { directory, log, store, world, .. } = &*self.shared;
+        let failed = |error: io::Error| {
+            Exit::Failed(format!("this node stopped: {}", with_advice(&error, world.disk.as_ref())))
+        };
         // A write may fail because the directory is gone, before the next look has noticed that.
         let loss = directory.look().cloned().map(Exit::Failed);
         let damage =
@@ -308,6 +321,11 @@ impl Node {
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.set_condition(Condition::Stopping, true);
         running.leader_transfer.give_up_for_good("before the stop").await;
+    }
+
+    /// The time for which the disk has left a write of this node unfinished.
+    pub fn disk_stalled_for(&self) -> Duration {
+        self.shared.log.stalled_for().max(self.shared.vitals.disk.stalled_for())
     }
 
     /// Returns when this member has known no leader for some election timeouts.

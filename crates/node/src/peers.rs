@@ -43,6 +43,10 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The refusal of a node that has started on an empty directory.
 pub const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
+/// A part of the refusal of a certificate that is for another member.
+pub(crate) const CERTIFICATE_MUST_NAME: &str = "must name it";
+/// A part of the refusal of a message for another member.
+pub(crate) const LEADS_ELSEWHERE: &str = "leads to another member";
 
 /// The refusal of a member that is fenced, or has not started its engine yet.
 const NOT_IN_CONSENSUS: &str = "this node takes no part in consensus now";
@@ -132,7 +136,7 @@ impl Sender {
             return Ok(());
         }
         let why = format!(
-            "the certificate of {name} must name it: {name} as its common name, or among its DNS names, or the host of its URL, {url}, if it names no other member"
+            "the certificate of {name} {CERTIFICATE_MUST_NAME}: {name} as its common name, or among its DNS names, or the host of its URL, {url}, if it names no other member"
         );
         Err(refusal(RefusalKind::WrongAddress, why))
     }
@@ -194,6 +198,11 @@ impl PeerService {
             return Err(refusal(RefusalKind::WrongAddress, why));
         }
         if to != me {
+            // This node is not at fault if the sender's address for another member leads here.
+            if let Some(meant) = consensus.view().member(to).filter(|meant| meant.name != *name) {
+                let why = format!("the address of {} {LEADS_ELSEWHERE}, {name}", meant.name);
+                return Err(refusal(RefusalKind::WrongAddress, why));
+            }
             let why = format!(
                 "the message is meant for member {to}; {name} is member {me} now: its directory was replaced, or PEERS is wrong"
             );

@@ -22,6 +22,8 @@ use super::network::pool::{Lane, Peer};
 const LOOK: Duration = Duration::from_millis(250);
 /// Larger than a jumbo frame, so that the ping fills a packet of any network.
 const LARGE_PING_BYTES: usize = 10_000;
+/// A fifth of the large ping, which still fills a packet of an ordinary network.
+const MEDIUM_PING_BYTES: usize = 2_000;
 /// The time for a large ping of a diagnosis, in which TCP retransmits it twice.
 const LARGE_PING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -104,6 +106,26 @@ impl Peer {
 
         let patience = self.timing().allow(LARGE_PING_TIMEOUT, 4);
         let large = tokio::time::timeout(patience, connection.send_ping(padded(LARGE_PING_BYTES)));
-        large.await.is_err() && ping(self, Lane::Control, 0).await
+        let (large, is_thin) = tokio::join!(large, self.is_link_thin(patience));
+        large.is_err() && !is_thin && ping(self, Lane::Control, 0).await
+    }
+
+    /// Whether the link delivers full packets, but too few of them in this time, as under a rate limit. An MTU hole
+    /// delivers none of the medium pings, or all of them if it swallows only jumbo frames.
+    async fn is_link_thin(&self, time: Duration) -> bool {
+        let mut delivered = 0;
+        let sending = async {
+            let connection = self.open(self.url()).await.ok()?;
+            // A link whose queue delays even this ping says nothing about sizes.
+            connection.send_ping(padded(0)).await.ok()?;
+            delivered = 1;
+            while delivered <= LARGE_PING_BYTES / MEDIUM_PING_BYTES {
+                connection.send_ping(padded(MEDIUM_PING_BYTES)).await.ok()?;
+                delivered += 1;
+            }
+            Some(())
+        };
+        let is_complete = tokio::time::timeout(time, sending).await == Ok(Some(()));
+        !is_complete && delivered != 1
     }
 }

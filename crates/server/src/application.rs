@@ -16,7 +16,7 @@ use crate::transport::Application;
 use bellwether_api::terms::Life;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::{Audience, Remote};
-use bellwether_http::routes::{is_for_diagnosis, is_on_peer_port, is_probe};
+use bellwether_http::routes::{KEY_PREFIX, awaits_revision, is_for_diagnosis, is_on_peer_port, is_probe};
 use bellwether_node::{Node, RelayHandler, still_opening};
 
 /// The route of messages between members. All other paths are for clients.
@@ -122,7 +122,13 @@ impl Application for Everything {
 
     /// A supervisor must not take a full node for a dead one, and `doctor` must be able to say that it is full.
     fn is_for_operators(&self, path: &str) -> bool {
-        is_probe(path) || is_for_diagnosis(path)
+        // Every request comes here, and most are for a key.
+        let is_frequent = path.starts_with(KEY_PREFIX) || path.starts_with("/etcdserverpb.");
+        !is_frequent && (is_probe(path) || is_for_diagnosis(path))
+    }
+
+    fn may_wait(&self, query: &str) -> bool {
+        awaits_revision(query)
     }
 
     fn dismissal(&self) -> Option<&CancellationToken> {

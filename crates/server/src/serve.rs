@@ -51,6 +51,8 @@ const MIN_CONNECTIONS: usize = 16;
 const LAST_REPLIES: Duration = Duration::from_millis(500);
 /// The time in which clients finish their requests, before a node that leaves its cluster refuses writes.
 const LAST_REQUESTS: Duration = Duration::from_millis(500);
+/// A stop usually takes a fraction of a second, and container engines wait for ten.
+const SLOW_STOP: Duration = Duration::from_secs(3);
 
 /// Runs the server until SIGTERM or SIGINT, then drains it. The future is boxed for the same reason as that of
 /// [`Node::run`].
@@ -307,6 +309,9 @@ async fn run_once(
             End::Stopped
         }
     };
+    // The core may be the thread that waits for the disk.
+    let _explaining =
+        AbortOnDropHandle::new(world.threads.next_serving().spawn(explain_slow_stop(node.clone())));
     let draining = async {
         // A node that leaves must go on answering members, but can do nothing for clients once it is removed.
         let leaves = matches!(end, End::Stopped) && stateful_set::is_surplus(node.config()).await;
@@ -340,6 +345,19 @@ async fn run_once(
         tracing::info!("Stopped");
     }
     Ok(end)
+}
+
+/// Says again and again what a stop waits for, if that is the disk.
+async fn explain_slow_stop(node: Node) {
+    loop {
+        tokio::time::sleep(SLOW_STOP).await;
+        let stalled = node.disk_stalled_for();
+        if stalled >= SLOW_STOP / 2 {
+            tracing::warn!(
+                "Still stopping: the disk has not finished a write for {stalled:.0?}. SIGKILL loses no acknowledged write"
+            );
+        }
+    }
 }
 
 /// The error of a single node whose directory is gone. No supervisor should start it again by itself.

@@ -502,6 +502,12 @@ impl Store {
         }
     }
 
+    /// The number of rows that hold no current value: replaced values and deletions.
+    pub fn old_versions(&self) -> u64 {
+        let state = self.inner.shared.state.read();
+        state.index.size().1.saturating_sub(state.index.live())
+    }
+
     /// The hash of the whole state, without logically compacted rows. Reads every row.
     pub fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
         self.inner.shared.state_hash()

@@ -6,8 +6,9 @@
 //! - `openssl x509 -req` makes one of version 1, which has no extensions.
 //!
 //! Neither is unsafe, so [`Verifier`] checks them itself. A certificate that names no host is unsafe for a server, and
-//! stays refused. [`advice_for`] says how to make a better one.
+//! stays refused. [`ConnectFault::advice`] says how to make a better one.
 
+mod fault;
 mod signature;
 mod verifier;
 
@@ -19,6 +20,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, Error, InconsistentKeys};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+pub use fault::ConnectFault;
 pub use signature::{verify_tls12_signature, verify_tls13_signature};
 pub use verifier::Verifier;
 
@@ -29,24 +31,6 @@ pub const NAME_THE_HOSTS: &str = "a node's certificate must list its hosts in su
 /// Advice for a file in which no private key was found.
 pub const DECRYPT_THE_KEY: &str =
     "a key must be in PEM, and without a passphrase, which `openssl pkey` removes";
-const SIGN_DIRECTLY: &str = "such a certificate must be in the file of trusted CAs, or be signed directly by one of them. \
-    `bellwether certs` makes a CA and its certificates";
-const ALLOW_BOTH_USES: &str = "a node is both server and client of the others, so give its certificate \
-    extendedKeyUsage=serverAuth,clientAuth. A client's needs clientAuth";
-const USE_MODERN_KEYS: &str =
-    "use RSA with 2048 bits or more, P-256, P-384 or Ed25519, and sign with SHA-256 or better";
-
-/// What to do about the certificate of which this message of rustls complains, if the cause is how it was made.
-pub fn advice_for(message: &str) -> Option<&'static str> {
-    let causes: [(&[&str], &str); 4] = [
-        (&["NotValidForName", "not valid for name"], NAME_THE_HOSTS),
-        (&["CaUsedAsEndEntity", "UnsupportedCertVersion"], SIGN_DIRECTLY),
-        (&["InvalidPurpose", "extended key usage"], ALLOW_BOTH_USES),
-        (&["UnsupportedSignatureAlgorithm"], USE_MODERN_KEYS),
-    ];
-    let cause = causes.iter().find(|(signs, _)| signs.iter().any(|sign| message.contains(sign)));
-    cause.map(|(_, advice)| *advice)
-}
 
 /// Whether a certificate names any host, as that of a server must.
 pub fn names_hosts(certificate: &CertificateDer<'_>) -> bool {

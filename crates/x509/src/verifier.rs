@@ -16,11 +16,6 @@ use x509_parser::x509::X509Version;
 
 use crate::{parse, signature};
 
-/// webpki's error for a certificate that is a CA. It finds this after it has checked the critical extensions.
-const IS_CA: &str = "CaUsedAsEndEntity";
-/// webpki's error for a certificate of another version than 3.
-const IS_OLD: &str = "UnsupportedCertVersion";
-
 #[derive(Clone, Copy)]
 enum Role {
     Server,
@@ -96,8 +91,13 @@ impl Verifier {
         let own = parse(certificate)?;
         // Nobody has looked at the extensions of an old version, so it must have none.
         let is_plain_v1 = own.version() == X509Version::V1 && own.extensions().is_empty();
-        let cause = cause.to_string();
-        if !(cause == IS_CA || (cause == IS_OLD && is_plain_v1)) {
+        // webpki finds that a certificate is a CA after it has checked the critical extensions.
+        let is_only_its_kind = match cause.0.downcast_ref() {
+            Some(webpki::Error::CaUsedAsEndEntity) => true,
+            Some(webpki::Error::UnsupportedCertVersion) => is_plain_v1,
+            _ => false,
+        };
+        if !is_only_its_kind {
             return Err(refusal);
         }
 

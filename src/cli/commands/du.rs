@@ -3,11 +3,15 @@
 use http::Method;
 use serde::Deserialize;
 
+use bellwether_base::size::size;
 use bellwether_client::encode_key;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output;
+
+/// A smaller history is not worth a compaction, and its estimate is mostly error.
+const MIN_HISTORY_BYTES: u64 = 10_000;
 
 #[derive(Debug, clap::Args)]
 pub struct Du {
@@ -24,6 +28,13 @@ struct Usage {
     keys: u64,
     bytes: u64,
     parts: Vec<Part>,
+    history: Option<History>,
+}
+
+#[derive(Deserialize)]
+struct History {
+    versions: u64,
+    bytes: u64,
 }
 
 #[derive(Deserialize)]
@@ -50,6 +61,18 @@ impl Du {
             line(name, part.keys, part.bytes)
         });
         let total = line("total", usage.keys, usage.bytes);
-        output::print(output::table(["BYTES", "KEYS", "PREFIX"], parts.chain([total])))
+        output::print(output::table(["BYTES", "KEYS", "PREFIX"], parts.chain([total])))?;
+
+        if let Some(History { versions, bytes }) =
+            usage.history.filter(|history| history.bytes >= MIN_HISTORY_BYTES)
+        {
+            let share = bytes * 100 / (bytes + usage.bytes);
+            let noun = if versions == 1 { "old version" } else { "old versions" };
+            output::note(format_args!(
+                "The history adds about {} in {versions} {noun}, which is {share}% of the data. `bellwether compact` frees it",
+                size(bytes)
+            ));
+        }
+        Ok(())
     }
 }

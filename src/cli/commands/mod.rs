@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod bench;
 pub mod certs;
+pub mod compact;
 pub mod del;
 pub mod docs;
 pub mod doctor;

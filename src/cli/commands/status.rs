@@ -11,7 +11,9 @@ use serde::de::DeserializeOwned;
 
 use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
-use bellwether_base::advice::{AWAIT_PEERS, CHOOSE_A_HISTORY};
+use bellwether_base::advice::{AWAIT_PEERS, CHOOSE_A_HISTORY, IS_LEARNER};
+use bellwether_base::env::tls::ConnectFault;
+use bellwether_base::size::size;
 use bellwether_doctor::{Cause, Survey, diagnose};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -139,7 +141,7 @@ impl Health {
 /// As `/readyz` says, except that a read replica is ready, too.
 async fn readiness(node: &Client, endpoint: &str) -> Result<String, String> {
     let ready = node.readiness_of(endpoint).await.unwrap_or_else(|error| Err(error.to_string()));
-    if !ready.as_ref().is_err_and(|why| why.contains("this node is a learner")) {
+    if !ready.as_ref().is_err_and(|why| why.contains(IS_LEARNER)) {
         return ready;
     }
     match node.exchange(endpoint, Method::GET, "/readyz/replica", String::new()).await {
@@ -315,18 +317,6 @@ fn or_dash(cell: Option<impl ToString>) -> String {
     cell.map_or_else(|| "-".to_owned(), |cell| cell.to_string())
 }
 
-/// A number of bytes as text for people.
-fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
-    let (mut amount, mut unit) = (bytes as f64, 0);
-    while amount >= 999.5 && unit + 1 < UNITS.len() {
-        amount /= 1000.0;
-        unit += 1;
-    }
-    let digits = usize::from(unit > 0 && amount < 9.95);
-    format!("{amount:.digits$} {}", UNITS[unit])
-}
-
 /// A duration in its two largest units.
 fn span(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
@@ -348,7 +338,9 @@ const HEAD: [&str; COLUMNS] = [
 /// because the default list has more ports than most clusters use.
 fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[(String, String)]) -> String {
     let mut text = output::table(HEAD, rows.iter().map(Row::cells).chain(silent.iter().map(silent_cells)));
-    for (_, why) in unreachable.iter().filter(|(_, why)| !why.contains("refused")) {
+    for (_, why) in
+        unreachable.iter().filter(|(_, why)| ConnectFault::named_in(why) != Some(ConnectFault::Refused))
+    {
         text.push_str(&format!("{why}\n"));
     }
     text
@@ -399,8 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_spans_are_short() {
-        assert_eq!([0, 999, 1_000, 9_960, 999_600].map(size), ["0 B", "999 B", "1.0 KB", "10 KB", "1.0 MB"]);
+    fn spans_are_short() {
         assert_eq!([59, 60, 3_600, 90_000].map(span), ["59s", "1m0s", "1h0m", "1d1h"]);
     }
 }

@@ -1,12 +1,14 @@
 //! `bellwether top`: shows the busiest clients and key prefixes. Each node knows only the requests of its own clients,
 //! so the command asks all members and adds up their rates.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
+use bellwether_base::size::size;
 use bellwether_client::{Client, Error};
 
 use crate::cli::Failure;
@@ -15,7 +17,7 @@ use crate::cli::connect::every_member;
 use crate::cli::ui::output;
 use crate::cli::ui::output::{Format, FormatArgs};
 
-/// Both tables then fit on one screen.
+/// The tables then fit on one screen.
 const ROWS: usize = 10;
 
 #[derive(Debug, clap::Args)]
@@ -34,6 +36,20 @@ struct NodeTop {
     total: Counted,
     clients: Vec<Counted>,
     prefixes: Vec<Counted>,
+    #[serde(default)]
+    usage: Vec<Usage>,
+}
+
+/// What one address holds.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Usage {
+    address: String,
+    connections: u64,
+    watches: u64,
+    leases: u64,
+    received_bytes_per_second: u64,
+    sent_bytes_per_second: u64,
 }
 
 #[derive(Deserialize)]
@@ -75,6 +91,7 @@ struct Report {
     total: Row,
     clients: Vec<Row>,
     prefixes: Vec<Row>,
+    usage: Vec<Usage>,
 }
 
 impl Top {
@@ -130,6 +147,7 @@ async fn collect(client: &Client) -> Result<Report, Failure> {
         total: busiest(&tops, |top| std::slice::from_ref(&top.total)).pop().unwrap_or_default(),
         clients: busiest(&tops, |top| &top.clients),
         prefixes: busiest(&tops, |top| &top.prefixes),
+        usage: largest_holders(&tops),
     })
 }
 
@@ -168,12 +186,42 @@ fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> 
     rows
 }
 
+/// Adds up what each address holds on all nodes.
+fn largest_holders(tops: &[NodeTop]) -> Vec<Usage> {
+    let mut sums = BTreeMap::<&String, Usage>::new();
+    for usage in tops.iter().flat_map(|top| &top.usage) {
+        let sum = sums.entry(&usage.address).or_default();
+        sum.address.clone_from(&usage.address);
+        sum.connections += usage.connections;
+        sum.watches += usage.watches;
+        sum.leases += usage.leases;
+        sum.received_bytes_per_second += usage.received_bytes_per_second;
+        sum.sent_bytes_per_second += usage.sent_bytes_per_second;
+    }
+
+    let mut holders: Vec<Usage> = sums.into_values().collect();
+    holders.sort_by_key(|it| Reverse((it.connections + it.watches + it.leases, it.sent_bytes_per_second)));
+    holders.truncate(ROWS);
+    holders
+}
+
+impl Usage {
+    fn cells(&self) -> [String; 6] {
+        let [connections, watches, leases] =
+            [self.connections, self.watches, self.leases].map(|it| it.to_string());
+        let [received, sent] = [self.received_bytes_per_second, self.sent_bytes_per_second].map(size);
+        [connections, watches, leases, received, sent, output::cell(&self.address).into_owned()]
+    }
+}
+
 impl Report {
     fn tables(&self) -> String {
         let head = |name| ["READS/S", "WRITES/S", "MEAN MS", name];
         let clients = output::table(head("CLIENT"), self.clients.iter().chain([&self.total]).map(Row::cells));
         let prefixes = output::table(head("PREFIX"), self.prefixes.iter().map(Row::cells));
-        format!("{clients}\n{prefixes}")
+        let head = ["CONNECTIONS", "WATCHES", "LEASES", "IN/S", "OUT/S", "ADDRESS"];
+        let usage = output::table(head, self.usage.iter().map(Usage::cells));
+        format!("{clients}\n{prefixes}\n{usage}")
     }
 }
 

@@ -17,7 +17,7 @@ use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::context::{Context, Logins, nodes_of_up};
 use crate::cli::ui::help::CONNECTION;
-use crate::cli::ui::{complete, input};
+use crate::cli::ui::{complete, findings, input, suggestions};
 use crate::cli::{Exit, Failure};
 use bellwether_base::types::Ack;
 
@@ -121,6 +121,7 @@ impl Endpoints {
     }
 
     pub fn access(&self) -> Result<Access, Failure> {
+        suggestions::remember(&findings::flags(self));
         self.identity.access(self.endpoint.as_deref(), &default_endpoints())
     }
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 use std::process::ExitCode;
 
-use bellwether_base::env::tls::advice_for;
+use bellwether_base::env::tls::ConnectFault;
 use bellwether_client::Error;
 
 use crate::cli::ui::output::{self, shell};
@@ -125,38 +125,12 @@ impl From<Error> for Failure {
             Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
             Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
-            Error::Unreachable { why }
-                if why.contains("certificate expired") || why.contains(": Expired") =>
-            {
-                (Exit::Error, Some("renew the node's certificate, unless this machine's clock is wrong"))
-            }
-            Error::Unreachable { why } if why.contains("CertificateExpired") => {
-                (Exit::Error, Some("the node finds your certificate (--cert) expired: renew it"))
-            }
-            Error::Unreachable { why } if why.contains("not valid yet") => (
-                Exit::Error,
-                Some("check the clocks of this machine, and of the one that issued the certificate"),
-            ),
-            Error::Unreachable { why } if advice_for(why).is_some() => (Exit::Error, advice_for(why)),
-            // Either side may have rejected the other's certificate.
-            Error::Unreachable { why } if why.to_lowercase().contains("certificate") => {
-                let hint =
-                    "set the CA of the nodes with --cacert, and your own certificate with --cert and --key";
-                (Exit::Error, Some(hint))
-            }
+            Error::Unreachable { why } => (Exit::Error, Some(hint_for(ConnectFault::named_in(why)))),
             // With TLS 1.3, a client learns of the refusal only after it has sent its request.
-            Error::NoLeader { why } if why.contains("fatal alert") => (
-                Exit::NoLeader,
-                Some("the nodes refuse your certificate; set one of their CA with --cert and --key"),
-            ),
-            // This is what rustls calls a reply in plaintext.
-            Error::Unreachable { why } if why.contains("InvalidContentType") => (
-                Exit::Error,
-                Some("the node does not use TLS; write its endpoint with http:// instead of https://"),
-            ),
-            Error::Unreachable { .. } => {
-                let hint = "start a cluster with `bellwether up`, or name its nodes with --endpoint";
-                (Exit::Error, Some(hint))
+            Error::NoLeader { why }
+                if ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
+            {
+                (Exit::NoLeader, Some(hint_for(ConnectFault::named_in(why))))
             }
             Error::PreconditionFailed { .. } => {
                 (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
@@ -181,6 +155,29 @@ impl From<Error> for Failure {
         };
         let hint = error.hint().or(hint).map(str::to_owned);
         Self { exit, message: error.to_string(), hint, passed: None }
+    }
+}
+
+/// The advice for a client that cannot connect.
+fn hint_for(fault: Option<ConnectFault>) -> &'static str {
+    match fault {
+        None | Some(ConnectFault::Refused) => {
+            "start a cluster with `bellwether up`, or name its nodes with --endpoint"
+        }
+        Some(ConnectFault::Expired) => "renew the node's certificate, unless this machine's clock is wrong",
+        Some(ConnectFault::NotValidYet) => {
+            "check the clocks of this machine, and of the one that issued the certificate"
+        }
+        Some(ConnectFault::OwnExpired) => "the node finds your certificate (--cert) expired: renew it",
+        Some(ConnectFault::OwnRejected) => {
+            "the nodes refuse your certificate; set one of their CA with --cert and --key"
+        }
+        Some(ConnectFault::Plaintext) => {
+            "the node does not use TLS; write its endpoint with http:// instead of https://"
+        }
+        Some(other) => other.advice().unwrap_or(
+            "set the CA of the nodes with --cacert, and your own certificate with --cert and --key",
+        ),
     }
 }
 

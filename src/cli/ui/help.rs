@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Monitoring", &["status", "doctor", "top", "du", "alarm", "healthcheck", "bench"]),
     (
         "Running a cluster",
-        &["serve", "etcd", "member", "leader", "snapshot", "recover", "resolve", "upgrade"],
+        &["serve", "etcd", "member", "leader", "snapshot", "compact", "recover", "resolve", "upgrade"],
     ),
     ("Security", &["login", "auth", "user", "role", "certs"]),
     ("Help", &["completions", "man"]),

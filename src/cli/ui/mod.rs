@@ -7,4 +7,5 @@ pub mod help;
 pub mod input;
 pub mod log_format;
 pub mod output;
+pub mod suggestions;
 pub mod target;

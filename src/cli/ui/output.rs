@@ -16,6 +16,7 @@ use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::Failure;
+use crate::cli::ui::suggestions;
 
 /// The most characters of a value in a table where the value is not the subject.
 pub const EXCERPT_CHARS: usize = 60;
@@ -237,13 +238,13 @@ pub fn progress(keys: u64) -> ProgressBar {
 
 /// Prints a line on standard error. If that fails, there is no other place to report it.
 pub fn note(text: impl Display) {
-    let _ = writeln!(anstream::stderr(), "{}", message(&text.to_string()));
+    let _ = writeln!(anstream::stderr(), "{}", message(&suggestions::completed(&text.to_string())));
 }
 
 /// Prints an error on standard error.
 pub fn error(text: &str) {
     let red = anstyle::AnsiColor::Red.on_default().bold();
-    let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(text));
+    let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(&suggestions::completed(text)));
 }
 
 fn complete(printed: io::Result<()>) -> Result<(), Failure> {

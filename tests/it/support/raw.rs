@@ -1,11 +1,11 @@
 //! A client that sends any bytes, and returns the bytes of the answer.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::PATIENCE;
@@ -44,6 +44,13 @@ impl Raw {
         let stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await?;
         stream.set_nodelay(true)?;
         Ok(Self(stream))
+    }
+
+    /// Connects as another client. Only Linux has all loopback addresses.
+    pub async fn connect_from(address: IpAddr, port: u16) -> io::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((address, 0).into())?;
+        Ok(Self(socket.connect(([127, 0, 0, 1], port).into()).await?))
     }
 
     /// Opens a connection and sends a request, which the server must accept.

@@ -19,8 +19,8 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     let emptied: Vec<String> = emptied.map(|member| member.node_id.clone()).collect();
     let recover = format!("{RECOVER}.");
     // A node whose connections all time out cannot tell whether the others are down, or it is cut off itself.
-    let is_refused = |member: &Member| member.failure.as_ref().is_some_and(|why| why.contains("refused"));
-    let may_be_isolated = cluster.nodes.len() == 1 && !cluster.members.iter().any(is_refused);
+    let may_be_isolated =
+        cluster.nodes.len() == 1 && !cluster.members.iter().any(|member| member.refuses_connections);
     let (state, advice) = match cluster.working_voters() < majority {
         // The others cannot let these nodes in again, even when all of them run.
         true if voters - emptied.len() < majority => {
@@ -59,13 +59,20 @@ fn why_unanswered(cluster: &Cluster<'_>, member: &Member) -> String {
     }
 }
 
+fn silence_of(cluster: &Cluster<'_>, member: &Member) -> String {
+    match cluster.views_of(member).filter_map(|seen| seen.silent_seconds).max() {
+        Some(seconds) => format!("It has not answered the other members for {}.", words::span(seconds)),
+        None => "It does not answer the other members.".to_owned(),
+    }
+}
+
 pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |member: &Member| Finding {
         severity: if member.voter { Severity::Serious } else { Severity::Warning },
         cause: Cause::MemberDown,
         nodes: vec![member.node_id.clone()],
         title: format!("{} is down.", member.node_id),
-        evidence: format!("It does not answer the other members. {}", why_unanswered(cluster, member)),
+        evidence: format!("{} {}", silence_of(cluster, member), why_unanswered(cluster, member)),
         advice: format!(
             "Start {}. If it is running, check its log, its network, and whether it gets CPU time.",
             member.node_id

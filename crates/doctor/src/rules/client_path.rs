@@ -1,26 +1,36 @@
 //! Faults that only clients meet, because members have connections of their own.
 
 use crate::cluster::Cluster;
-use crate::facts::{Facts, Unanswered};
+use crate::facts::{Facts, Responses, Unanswered};
 use crate::report::{Cause, Finding, Severity};
+use crate::words;
 
-/// The share of a node's connections from which it is worth looking for a leak.
-const WARNING_SHARE: f64 = 0.9;
+/// The share of a node's connections from which it is worth looking for a leak. One client gets at most 87.5%.
+const WARNING_SHARE: f64 = 0.8;
+/// Failures in so many of the last ten seconds are more than a burst.
+const LASTING_SECONDS: usize = 3;
+/// Failures are over if so many seconds have had none, although they have had other responses.
+const CALM_SECONDS: usize = 3;
 
 pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let (node, open, limit) = (&facts.node_id, facts.connections, facts.max_connections?);
-        let severity = super::grade(open as f64 / limit as f64, [WARNING_SHARE, 1.0])?;
-        let title = match severity {
-            Severity::Serious => format!("{node} refuses new clients."),
-            Severity::Warning | Severity::Note => format!("{node} is running out of connections."),
+        let holder = facts.most_connections.as_ref();
+        let client = holder.and_then(|holder| holder.address.as_deref()).unwrap_or("one client");
+        let (severity, title) = match super::grade(open as f64 / limit as f64, [WARNING_SHARE, 1.0])? {
+            Severity::Serious => (Severity::Serious, format!("{node} refuses new clients.")),
+            _ if holder.is_some_and(|holder| holder.is_refused) => {
+                (Severity::Serious, format!("{node} refuses new connections from {client}."))
+            }
+            severity => (severity, format!("{node} is running out of connections.")),
         };
+        let most = holder.map(|holder| format!(", {} of them by {client}", holder.connections));
         Some(Finding {
             severity,
             cause: Cause::Connections,
             nodes: vec![node.clone()],
             title,
-            evidence: format!("{} of its {limit} connections are in use.", open.min(limit)),
+            evidence: format!("{} of its {limit} connections are in use{}.", open.min(limit), most.unwrap_or_default()),
             advice: "Look for a client that opens connections or watches and never closes them. If all are needed, \
                      raise BELLWETHER_MAX_CONNECTIONS."
                 .to_owned(),
@@ -30,9 +40,109 @@ pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
+/// Responses of one kind that have gone on for seconds, and are not over.
+struct Run {
+    count: u64,
+    /// Those of all kinds since the first of them.
+    of: u64,
+}
+
+impl Run {
+    fn find(facts: &Facts, kind: fn(&Responses) -> u64) -> Option<Self> {
+        // A node that is not ready says so, and is expected to refuse requests.
+        let first = facts
+            .responses
+            .iter()
+            .position(|second| kind(second) > 0)
+            .filter(|_| facts.not_ready.is_none())?;
+        let seconds = &facts.responses[first..];
+        let sum = |kind: fn(&Responses) -> u64| seconds.iter().map(kind).fold(0, u64::saturating_add);
+        let affected = seconds.iter().filter(|second| kind(second) > 0).count();
+
+        let is_ongoing = seconds.iter().rev().take(CALM_SECONDS).any(|second| kind(second) > 0);
+        // A client that waits for each timeout has few failures, but no success either.
+        let is_total = affected > 1 && sum(|second| second.served) == 0;
+        let of = sum(|second| second.served.saturating_add(second.failed).saturating_add(second.rejected));
+        (is_total || affected >= LASTING_SECONDS && is_ongoing).then(|| Self { count: sum(kind), of })
+    }
+
+    fn is_most(&self) -> bool {
+        self.count > self.of / 2
+    }
+}
+
+/// The nodes whose responses keep failing, whatever the reason. `advice` is that for an unknown cause.
+pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
+    let runs =
+        cluster.nodes.iter().filter_map(|facts| Some((*facts, Run::find(facts, |second| second.failed)?)));
+    let mut runs: Vec<_> = runs.collect();
+    let is_serious = runs.iter().map(|(_, run)| run.is_most()).max()?;
+    runs.retain(|(_, run)| run.is_most() == is_serious);
+
+    let evidence = runs.iter().map(|(facts, Run { count, of })| {
+        let how = match facts.last_failed_status {
+            0 => "without a response".to_owned(),
+            status => format!("with status {status}"),
+        };
+        let reason = facts.last_failure.as_ref().filter(|_| facts.failures.is_some_and(|it| it.is_ongoing()));
+        let reason = reason.map(|why| format!(" A recent error: {why}.")).unwrap_or_default();
+        Some(format!(
+            "{count} of the last {of} requests to {} failed, the last one {how}.{reason}",
+            facts.node_id
+        ))
+    });
+    let evidence = words::sentences(evidence);
+    let nodes: Vec<String> = runs.iter().map(|(facts, _)| facts.node_id.clone()).collect();
+    let verb = if nodes.len() == 1 { "refuses or times out" } else { "refuse or time out" };
+    Some(Finding {
+        severity: if is_serious { Severity::Serious } else { Severity::Warning },
+        cause: Cause::RequestsFail,
+        title: format!(
+            "{} {verb} {} requests.",
+            words::list(&nodes),
+            if is_serious { "most" } else { "some" }
+        ),
+        nodes,
+        evidence,
+        advice: advice.to_owned(),
+        command: cluster.command("top"),
+    })
+}
+
+/// A node cannot tell whether its keys or those of its clients are wrong, so this is only a warning.
+pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+    // Members that reject each other fail their handshakes at every node.
+    if findings.iter().any(|it| it.severity == Severity::Serious && it.cause == Cause::Certificate) {
+        return Vec::new();
+    }
+    let finding = |facts: &&Facts| {
+        let (node, run) = (&facts.node_id, Run::find(facts, |second| second.rejected)?);
+        Some(Finding {
+            // One client with an old token must not make a busy cluster look degraded.
+            severity: if run.is_most() { Severity::Warning } else { Severity::Note },
+            cause: Cause::Logins,
+            nodes: vec![node.clone()],
+            title: format!(
+                "{node} rejects {} tokens or TLS handshakes.",
+                if run.is_most() { "most" } else { "some" }
+            ),
+            evidence: format!(
+                "It has rejected {} of the last {} requests and connections.",
+                run.count, run.of
+            ),
+            advice: format!(
+                "If the other members accept these clients, compare the clock, BELLWETHER_AUTH_TOKEN and the \
+                 certificates of {node} with theirs. Otherwise, find the client that needs new credentials."
+            ),
+            command: cluster.command("top"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
 /// The members may reach a node that clients do not, so facts from that node prove nothing about its endpoint.
 pub fn endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
-    let finding = |Unanswered { url, why }: &Unanswered| {
+    let finding = |Unanswered { url, why, .. }: &Unanswered| {
         let member = cluster.members.iter().find(|member| member.url == *url);
         let is_explained = match member {
             Some(member) => {

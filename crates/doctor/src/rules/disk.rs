@@ -131,13 +131,21 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
             true => (Severity::Serious, format!("{node} has no room for more data.")),
             false => (Severity::Warning, format!("{node} is running out of space.")),
         };
+        let history = (facts.old_versions > 0).then(|| {
+            let (keys, versions) =
+                (words::count(facts.keys, "key"), words::count(facts.old_versions, "old version"));
+            format!("It has {keys}, and a history of {versions}.")
+        });
         Some(Finding {
             severity,
             cause: Cause::DiskSpace,
             nodes: vec![node.clone()],
             title,
-            evidence,
-            advice: format!("{advice}, or find large prefixes, delete keys and compact."),
+            evidence: words::sentences([Some(evidence), history]),
+            advice: format!(
+                "{advice}, or see what the history and each prefix take. `{}` frees the history, including deleted keys.",
+                cluster.command("compact")
+            ),
             command: cluster.command("du"),
         })
     };

@@ -50,23 +50,18 @@ fn severity_of(certificate: &Certificate) -> Option<Severity> {
     }
 }
 
-/// The words of rustls for a server's certificate whose time is over.
-fn is_expired(unanswered: &&Unanswered) -> bool {
-    unanswered.why.contains("certificate expired")
-}
-
 /// Whether a certificate already keeps a member or the client from connecting.
 pub fn has_rejected_certificate(cluster: &Cluster<'_>) -> bool {
     let mut certificates = cluster.nodes.iter().flat_map(|facts| &facts.certificates);
     let mut links = cluster.nodes.iter().flat_map(|facts| &facts.members);
     certificates.any(|certificate| certificate.expires_in_seconds < 0)
         || links.any(|member| member.refusal == Some(Refusal::Certificate))
-        || cluster.survey.unanswered.iter().any(|it| is_expired(&it))
+        || cluster.survey.unanswered.iter().any(|it| it.has_expired)
 }
 
 /// Nodes that cannot report an expired certificate, because the client rejects it.
 pub fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
-    let finding = |Unanswered { url, why }: &Unanswered| {
+    let finding = |Unanswered { url, why, .. }: &Unanswered| {
         let node =
             cluster.members.iter().find(|member| member.url == *url).map(|member| member.node_id.clone());
         if node.as_ref().is_some_and(|node| super::is_explained(findings, node, &[Cause::Certificate])) {
@@ -85,7 +80,7 @@ pub fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<
             command: format!("openssl s_client -connect {address} </dev/null | openssl x509 -noout -subject -enddate"),
         })
     };
-    cluster.survey.unanswered.iter().filter(is_expired).filter_map(finding).collect()
+    cluster.survey.unanswered.iter().filter(|it| it.has_expired).filter_map(finding).collect()
 }
 
 /// If the nodes have different values, returns those that deviate from the most frequent one, and all values in

@@ -58,6 +58,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(lag::lagging(cluster, &findings));
     findings.extend(availability::not_ready(cluster, &findings));
     findings.extend(availability::not_examined(cluster, &findings));
+    findings.extend(client_path::rejected_logins(cluster, &findings));
     findings.extend(client_path::endpoints(cluster, &findings));
 
     symptoms::add(cluster, &mut findings);

@@ -114,6 +114,14 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
             format!("Give {node} a valid certificate of the CA that {names} trust, and check its clock."),
             cluster.command("status --watch"),
         ),
+        Some(Refusal::OtherMember) => (
+            Cause::CutLink,
+            format!("An address between {node} and {names} leads to the wrong member."),
+            None,
+            "Correct the DNS record, the proxy, PEERS or ADVERTISE_URL. The member that answers there is not at fault."
+                .to_owned(),
+            cluster.command("member list"),
+        ),
         _ if just_back.is_some() => (
             Cause::CutLink,
             format!("{node} has no contact with {names} yet."),

@@ -20,8 +20,8 @@ pub fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
     let seen =
         |member: &Member| cluster.views_of(member).map(|seen| seen.restarts as usize).max().unwrap_or(0);
     let count = |member: &Member| match cluster.facts_of(member) {
-        // A supervisor that keeps stopping a node leaves no crashes.
-        Some(_) if seen(member) >= CRASHES => seen(member),
+        // A supervisor that keeps stopping a node leaves no crashes. Repairs have a finding of their own.
+        Some(facts) if seen(member) >= CRASHES && !facts.has_repaired_table => seen(member),
         Some(facts) => facts.crashes.len(),
         None if cluster.is_down(member) && seen(member) > 0 => seen(member) + 1,
         None => 0,

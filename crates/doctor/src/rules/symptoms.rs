@@ -4,6 +4,7 @@
 //! *No findings*. It also tells how bad a known cause is. For example, an fsync of 100 ms is only a warning, but
 //! it becomes serious if requests time out meanwhile.
 
+use super::client_path;
 use crate::cluster::Cluster;
 use crate::facts::{Episodes, Facts};
 use crate::report::{Cause, Finding, Severity};
@@ -19,6 +20,14 @@ const COMMIT_LAG_MS: f64 = 3000.0;
 const LASTING_SECONDS: u64 = 3;
 /// Fewer failed or slow requests may be chance.
 const MIN_REQUESTS: u64 = 3;
+/// A request that has waited for a leader ends within this time after the election.
+const FAILOVER_SECONDS: u64 = 2;
+
+const UNKNOWN_CAUSE: &str =
+    "No rule knows the cause. Read the nodes' logs, and look for large requests or too many.";
+const IS_OVER: &str = "It is over. The nodes' logs of that time have the details.";
+const WAS_LEADERLESS: &str = "It is over: it ended when the present leader took office. The web console's events and the \
+    nodes' logs show why there was none.";
 
 /// The causes of failed and slow requests, among those that may be a mere warning.
 const DELAYS: [Cause; 7] = [
@@ -42,8 +51,12 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         Severity::Warning => DELAYS.contains(&finding.cause),
         Severity::Note => false,
     });
-    let symptoms =
-        [writes_fail(cluster), reads_fail(cluster, findings), requests_fail(cluster), slow(cluster)];
+    // One finding about failed requests is enough. That which names nodes would blame victims if the cause is known.
+    let mut by_node = client_path::failing_nodes(cluster, UNKNOWN_CAUSE);
+    by_node.iter_mut().filter(|_| has_cause).for_each(|finding| finding.nodes.clear());
+    let failures =
+        [requests_fail(cluster), by_node].into_iter().flatten().max_by_key(|finding| finding.severity);
+    let symptoms = [writes_fail(cluster), reads_fail(cluster, findings), failures, slow(cluster)];
 
     for mut symptom in symptoms.into_iter().flatten() {
         let causes =
@@ -64,8 +77,8 @@ fn finding(
     evidence: String,
 ) -> Finding {
     let advice = match severity {
-        Severity::Note => "It is over. The nodes' logs of that time have the details.",
-        _ => "No rule knows the cause. Read the nodes' logs, and look for large requests or too many.",
+        Severity::Note => IS_OVER,
+        _ => UNKNOWN_CAUSE,
     };
     let (title, advice) = (title.to_owned(), advice.to_owned());
     Finding { severity, cause, nodes: Vec::new(), title, evidence, advice, command: cluster.command("top") }
@@ -115,12 +128,33 @@ fn joined(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Episodes>) -> Opt
     })
 }
 
+/// Whether all these episodes were over as soon as each node knew its present leader.
+fn ended_with_election(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Episodes>) -> bool {
+    cluster.nodes.iter().all(|facts| {
+        let Some(episodes) = of(facts).filter(|episodes| episodes.recent > 0) else { return true };
+        facts
+            .leader_known_seconds
+            .is_some_and(|known| known <= episodes.ago_seconds.saturating_add(FAILOVER_SECONDS))
+    })
+}
+
+/// Replaces the advice of a warning about episodes that have ended.
+fn as_past(mut finding: Finding, episodes: Episodes, ended_with_election: bool) -> Finding {
+    if finding.severity == Severity::Warning && ended_with_election {
+        WAS_LEADERLESS.clone_into(&mut finding.advice);
+    } else if !episodes.is_ongoing() {
+        IS_OVER.clone_into(&mut finding.advice);
+    }
+    finding
+}
+
 fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
     let failures = joined(cluster, |facts| facts.failures)?;
     // A client that waits five seconds for each timeout has few failures, but no success either.
     let is_total = cluster.nodes.iter().all(|facts| facts.writes.is_none()) && failures.recent_seconds > 1;
+    let is_over = ended_with_election(cluster, |facts| facts.failures);
     let (severity, title) = match failures.recent_seconds >= LASTING_SECONDS || is_total {
-        true if failures.is_ongoing() => (Severity::Serious, "Requests fail."),
+        true if failures.is_ongoing() && !is_over => (Severity::Serious, "Requests fail."),
         _ if failures.recent > 0 => (Severity::Warning, "Requests have failed."),
         _ => (Severity::Note, "Requests failed in the last minutes."),
     };
@@ -132,7 +166,9 @@ fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
     let last =
         last.map(|(ago, node, why)| format!("The last one, {} ago on {node}: {why}.", words::span(ago)));
     let count = format!("{} failed in five minutes.", words::count(failures.count, "request"));
-    Some(finding(cluster, severity, Cause::RequestsFail, title, words::sentences([Some(count), last])))
+    let finding =
+        finding(cluster, severity, Cause::RequestsFail, title, words::sentences([Some(count), last]));
+    Some(as_past(finding, failures, is_over))
 }
 
 fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
@@ -152,6 +188,8 @@ fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
         None => return None,
     };
 
+    let only_outliers = outliers.filter(|_| !is_usual && probed.is_none());
+
     let reads = reads.map(|ms| format!("Reads take {}.", words::time(ms)));
     let probed = probed.map(|attempt| format!("A test commit took {}.", words::time(attempt.ms)));
     let outliers = outliers.map(|Episodes { count, worst_ms, ago_seconds, .. }| {
@@ -159,5 +197,11 @@ fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
         format!("{count} requests in five minutes took between 1 s and {worst}, most recently {ago} ago.")
     });
     let evidence = words::sentences([cluster.symptoms(), reads, probed, outliers]);
-    Some(finding(cluster, severity, Cause::SlowRequests, title, evidence))
+    let finding = finding(cluster, severity, Cause::SlowRequests, title, evidence);
+    Some(match only_outliers {
+        Some(outliers) => {
+            as_past(finding, outliers, ended_with_election(cluster, |facts| facts.slow_requests))
+        }
+        None => finding,
+    })
 }

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{percent, reply};
+use bellwether_api::ByDesign;
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
@@ -40,6 +41,7 @@ struct Fields {
     facts: Facts,
     /// `Retry-After`, `Allow`, `Location`, `ETag`.
     headers: HeaderMap,
+    is_by_design: bool,
 }
 
 /// The content of the body, in either format.
@@ -113,6 +115,8 @@ impl ApiError {
             RelayError::Broken(_) => unreachable().with_outcome(UNKNOWN),
         }
         .with_hint(hint)
+        // The fault is that of the other member.
+        .by_design()
     }
 
     pub fn key_not_found(key: &str) -> Self {
@@ -264,7 +268,13 @@ impl ApiError {
     /// Says how to reach the leader, if one is known.
     pub fn or_advise(self, advice: &'static str) -> Self {
         let knows_leader = !matches!(self.0.facts.leader_id.as_deref(), None | Some(NO_LEADER));
-        if knows_leader { self.with_hint(advice) } else { self }
+        if knows_leader { self.with_hint(advice).by_design() } else { self }
+    }
+
+    /// See [`ByDesign`].
+    pub fn by_design(mut self) -> Self {
+        self.0.is_by_design = true;
+        self
     }
 
     /// Redirects the client to the leader if the leader is known and the client `asked` for that.
@@ -321,6 +331,9 @@ impl ApiError {
         if problem {
             let content_type = HeaderValue::from_static("application/problem+json");
             response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+        }
+        if self.0.is_by_design {
+            response.extensions_mut().insert(ByDesign);
         }
         response.headers_mut().extend(self.0.headers);
         response

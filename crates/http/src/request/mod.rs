@@ -33,6 +33,7 @@ use bellwether_api::admission::LongCalls;
 use bellwether_api::limits::MAX_KEY_BYTES;
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::types::Consistency;
+use bellwether_node::session::FAIR_TIMEOUT;
 use bellwether_node::session::{ReadOptions, Session};
 
 /// The limits that all requests of a node share.
@@ -189,6 +190,12 @@ impl<'a> Request<'a> {
                 error.or_advise("send the request to leaderUrl, or add ?forward=true or ?redirect=true")
             }
             // This node has tried to reach the leader. A read does that by itself.
+            _ => error,
+        };
+        let has_short_timeout = self.query.time(TIMEOUT).is_some_and(|timeout| timeout < FAIR_TIMEOUT);
+        let expects_timeout = has_short_timeout || self.query.number(MIN_REVISION).is_some();
+        let error = match error.status() {
+            http::StatusCode::GATEWAY_TIMEOUT if expects_timeout => error.by_design(),
             _ => error,
         };
         error.or_redirect(self.query.flag(REDIRECT) && !crate::relay::names_member(self.headers), self.uri)

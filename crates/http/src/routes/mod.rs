@@ -101,6 +101,11 @@ pub fn is_for_diagnosis(path: &str) -> bool {
     [Route::Diagnosis, Route::Facts, Route::Top].iter().any(|route| route.surface().is_at(path))
 }
 
+/// Whether a request with this query waits for a revision, which may never come.
+pub fn awaits_revision(query: &str) -> bool {
+    query.split('&').any(|pair| pair.split('=').next() == Some(crate::request::params::MIN_REVISION.name))
+}
+
 /// Whether an address for members also serves this path to clients: as in etcd the version, which tells why
 /// a member refuses another one, and health checks.
 pub fn is_on_peer_port(path: &str) -> bool {

@@ -10,6 +10,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
         &[
             "config",
             "node-id",
+            "cluster-name",
             "peers",
             "join",
             "data-dir",

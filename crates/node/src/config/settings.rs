@@ -40,6 +40,10 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_NODE_ID", value_name = "NAME")]
     pub node_id: Option<String>,
 
+    /// The name that the web console shows for this cluster, such as production [default: the cluster's ID]
+    #[arg(long, env = "BELLWETHER_CLUSTER_NAME", value_name = "NAME")]
+    pub cluster_name: Option<String>,
+
     /// The port for clients, other members, health checks and metrics; 0 chooses a free port
     #[arg(long, env = "BELLWETHER_PORT", value_name = "PORT", default_value_t = 4000)]
     pub port: u16,

@@ -242,6 +242,7 @@ impl Settings {
             auth_token: AuthToken::default(),
             auth_token_ttl: Duration::from_secs(self.auth_token_ttl),
             metrics_need_login: self.metrics_need_login,
+            cluster_name: self.cluster_name.clone().filter(|name| !name.is_empty()),
             port: self.port,
             listeners: Listeners::default(),
             peers,

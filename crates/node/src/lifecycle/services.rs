@@ -240,7 +240,7 @@ impl Node {
         // A restored directory has a cluster, but has never been started.
         if had_cluster && !self.shared.had_clean_shutdown && self.shared.local.identity.lock().run.starts > 1
         {
-            vitals.incidents.note_crash();
+            vitals.note_unclean_start();
         }
         let (consensus, delay) = (registration.consensus.clone(), config.replication_delay);
         let applying = applying::watch(consensus, health.clone(), watching.clone(), delay);

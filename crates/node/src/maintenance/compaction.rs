@@ -9,15 +9,19 @@
 //!
 //! Example: by default, the changes of the last hour can be read in any case. Older ones stay for up
 //! to 31 days, as long as they are small enough. So a store with settings keeps its changes for a
-//! month, and a store with a thousand writes a second for little more than an hour.
+//! month, and a store with a thousand writes a second for little more than an hour. Only if the
+//! store is about to fill its quota or its disk, even younger changes go, because refusing writes would be worse.
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::lease_clock::LeaseClock;
 use crate::writes::Writes;
 use bellwether_base::proto::log::{Compact, command::Op};
+use bellwether_base::size::size;
 use bellwether_base::types::{Revision, Role};
 use bellwether_store::Times;
 
@@ -42,6 +46,13 @@ const LONG_AGE: Duration = Duration::from_secs(31 * 24 * 3600);
 const LONG_HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// The part of the room on the disk, or of the quota, that this history may take.
 const PART_OF_ROOM: u64 = 4;
+/// The store is under pressure if it is this many times as large as the room that is left. That is well before
+/// `doctor` warns.
+const PRESSURE: u64 = 2;
+/// So small a history is not what fills a quota.
+const MIN_HISTORY_BYTES: u64 = 1024 * 1024;
+/// The time between two log lines about that pressure.
+const PRESSURE_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The limits of the history.
 struct Retention {
@@ -49,6 +60,8 @@ struct Retention {
     age: Option<Duration>,
     /// 0: no limit by number.
     revisions: u64,
+    /// The operator has set neither limit.
+    is_default: bool,
 }
 
 /// The present history.
@@ -62,7 +75,19 @@ struct History<'a> {
     free_bytes: u64,
 }
 
+/// The room of the store, in bytes.
+#[derive(Clone, Copy)]
+struct Space {
+    stored: u64,
+    quota_left: u64,
+}
+
 impl History<'_> {
+    /// The bytes that the history may take if it must leave room for data.
+    fn share_of_room(&self) -> u64 {
+        self.free_bytes.saturating_add(self.times.bytes_since(self.compacted)) / PART_OF_ROOM
+    }
+
     /// The revision up to which changes are older than `age`, or 0 if too few of them are.
     fn older_than(&self, age: Duration) -> Revision {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
@@ -86,7 +111,8 @@ impl History<'_> {
 impl Retention {
     fn new(config: &Config) -> Self {
         let revisions = config.history_revisions.unwrap_or(config.memory.history_revisions as u64);
-        Self { age: config.history_age, revisions }
+        let is_default = config.history_age.is_none() && config.history_revisions.is_none();
+        Self { age: config.history_age, revisions, is_default }
     }
 
     fn is_for_ever(&self) -> bool {
@@ -99,14 +125,32 @@ impl Retention {
             Some(Duration::ZERO) => 0,
             Some(age) => history.older_than(age),
             None => {
-                let room = history.free_bytes.saturating_add(history.times.bytes_since(history.compacted));
-                let too_large = history.larger_than(LONG_HISTORY_BYTES.min(room / PART_OF_ROOM));
+                let too_large = history.larger_than(LONG_HISTORY_BYTES.min(history.share_of_room()));
                 history.older_than(LONG_AGE).max(too_large.min(history.older_than(SURE_AGE)))
             }
         };
         let by_number = if self.revisions > 0 { history.more_than(self.revisions) } else { 0 };
         // Nothing can be compacted at or before revision 1.
         Some(by_age.max(by_number)).filter(|goal| *goal > history.compacted.max(1))
+    }
+
+    /// Returns the revision to compact at, whatever its age, so that the history does not fill the store.
+    fn goal_under_pressure(&self, history: &History<'_>, space: Space) -> Option<Revision> {
+        if !self.is_default || space.stored / PRESSURE < history.free_bytes {
+            return None;
+        }
+        // Other programs may have filled the disk, and giving up a small history would not make up for them.
+        let is_quota = space.quota_left <= history.free_bytes;
+        let kept_bytes =
+            history.share_of_room().max(if is_quota { MIN_HISTORY_BYTES } else { LONG_HISTORY_BYTES });
+
+        // The sizes are known only for whole seconds, and the last one alone may be too large.
+        let goal = match history.larger_than(kept_bytes) {
+            0 => return None,
+            goal if history.times.bytes_since(goal) > 2 * kept_bytes => history.revision,
+            goal => goal,
+        };
+        Some(goal).filter(|goal| *goal > history.compacted.max(1))
     }
 }
 
@@ -118,6 +162,7 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
         return;
     }
     let mut ticks = consensus.ticks(LOOK);
+    let mut warned_at: Option<Instant> = None;
     loop {
         ticks.tick().await;
         if consensus.role() != Role::Leader {
@@ -125,9 +170,22 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
         }
         let (now_ms, free_bytes) = (clock.now_ms(), space.free_bytes());
         let (revision, compacted) = store.revisions();
-        let goal = store
-            .with_times(|times| retention.goal(&History { now_ms, revision, compacted, times, free_bytes }));
-        if let Some(revision) = goal {
+        let room = Space { stored: store.stats().row_bytes, quota_left: space.health.quota_left_bytes() };
+        let (usual, early) = store.with_times(|times| {
+            let history = History { now_ms, revision, compacted, times, free_bytes };
+            (retention.goal(&history), retention.goal_under_pressure(&history, room))
+        });
+        // Without old versions, a compaction would cost the history and free nothing.
+        let early = early.filter(|_| store.old_versions() > 0);
+        if early > usual && warned_at.is_none_or(|at| at.elapsed() >= PRESSURE_WARNING_INTERVAL) {
+            warned_at = Some(Instant::now());
+            tracing::warn!(
+                "Compacting history that is younger than an hour, because the store has {} and only {} of room left",
+                size(room.stored),
+                size(free_bytes)
+            );
+        }
+        if let Some(revision) = usual.max(early) {
             let compact = Op::Compact(Compact { revision });
             if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
                 tracing::debug!(%error, "the compaction failed; it will be tried again");
@@ -159,7 +217,7 @@ mod tests {
 
     #[test]
     fn what_is_older_than_the_age_goes_and_nothing_younger() {
-        let retention = Retention { age: Some(HOUR), revisions: 0 };
+        let retention = Retention { age: Some(HOUR), revisions: 0, is_default: false };
         run(&retention, 180, 100, PLENTY, |minute, compacted| {
             // The revision that was the newest one an hour ago.
             let newest = (minute + 1).saturating_sub(60);
@@ -171,7 +229,7 @@ mod tests {
 
     #[test]
     fn more_revisions_than_asked_go_whatever_their_age() {
-        let retention = Retention { age: Some(HOUR), revisions: 1_000 };
+        let retention = Retention { age: Some(HOUR), revisions: 1_000, is_default: false };
         let times = Times::default();
         let goal = |revision, compacted| {
             let history = History { now_ms: 0, revision, compacted, times: &times, free_bytes: PLENTY };
@@ -184,7 +242,7 @@ mod tests {
 
     #[test]
     fn by_default_settings_are_kept_for_a_month() {
-        let retention = Retention { age: None, revisions: 5_000_000 };
+        let retention = Retention { age: None, revisions: 5_000_000, is_default: false };
         let month = 31 * 24 * 60;
         run(&retention, 2 * month, 1_000, PLENTY, |minute, compacted| {
             assert!(compacted <= (minute + 1).saturating_sub(month), "minute {minute}: {compacted}");
@@ -197,7 +255,7 @@ mod tests {
 
     #[test]
     fn by_default_large_changes_are_kept_for_an_hour() {
-        let retention = Retention { age: None, revisions: 5_000_000 };
+        let retention = Retention { age: None, revisions: 5_000_000, is_default: false };
         // Ten minutes exceed the limit of the size.
         run(&retention, 300, LONG_HISTORY_BYTES / 10, PLENTY, |minute, compacted| {
             assert!(compacted <= (minute + 1).saturating_sub(60), "minute {minute}: {compacted}");
@@ -207,7 +265,7 @@ mod tests {
 
     #[test]
     fn by_default_history_leaves_room_for_data() {
-        let retention = Retention { age: None, revisions: 5_000_000 };
+        let retention = Retention { age: None, revisions: 5_000_000, is_default: false };
         let free_bytes = 3_000_000;
         run(&retention, 3_000, 1_000, free_bytes, |minute, compacted| {
             // A quarter of the room for both is a third of the free room: a thousand changes.
@@ -217,8 +275,24 @@ mod tests {
     }
 
     #[test]
+    fn under_pressure_young_history_goes_unless_a_retention_is_set() {
+        const MB: u64 = 1_000_000;
+        let mut times = Times::default();
+        (2..=81).for_each(|revision| times.note(revision, revision * 1000, revision * 1000, MB));
+        let goal = |is_default, free_bytes, quota_left| {
+            let history = History { now_ms: 81_000, revision: 81, compacted: 0, times: &times, free_bytes };
+            let retention = Retention { age: None, revisions: 5_000_000, is_default };
+            retention.goal_under_pressure(&history, Space { stored: 80 * MB, quota_left })
+        };
+        assert_eq!(goal(true, 20 * MB, 20 * MB), Some(57), "a quarter of the quota stays");
+        assert_eq!(goal(true, 50 * MB, 50 * MB), None, "there is room");
+        assert_eq!(goal(false, 20 * MB, 20 * MB), None, "the operator has chosen");
+        assert_eq!(goal(true, 0, PLENTY), None, "other files fill the disk");
+    }
+
+    #[test]
     fn with_zeroes_everything_is_kept() {
-        let retention = Retention { age: Some(Duration::ZERO), revisions: 0 };
+        let retention = Retention { age: Some(Duration::ZERO), revisions: 0, is_default: false };
         assert!(retention.is_for_ever());
         run(&retention, 100, 1 << 40, 0, |_, compacted| assert_eq!(compacted, 0));
     }

@@ -137,7 +137,12 @@ impl Session {
     /// it is denied.
     pub(super) fn authorize(&self, operation: &'static str, access: Access<'_>) -> Result<&Shared> {
         self.check(access).inspect_err(|error| {
-            self.track(operation, Kind::Read, key_of(access)).finish(Outcome::Failed(error));
+            let kind = if matches!(access, Access::Write(_) | Access::WriteKey(_)) {
+                Kind::Write
+            } else {
+                Kind::Read
+            };
+            self.track(operation, kind, key_of(access)).finish(Outcome::Failed(error));
         })
     }
 

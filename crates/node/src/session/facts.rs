@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{self, Path};
 use std::time::Duration;
 
+use bellwether_base::clients::Resource;
+use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::env::{process, secret};
 use bellwether_base::error::Result;
 use bellwether_base::types::{MemberId, Role};
-use bellwether_doctor::{Certificate, Client, Facts, Member, Refusal};
+use bellwether_doctor::{Certificate, Client, ConnectionHolder, Facts, Member, Refusal};
 use bellwether_raft::election::Condition;
 use bellwether_raft::view::{MemberView, View};
 use bellwether_store::Access;
@@ -18,12 +20,14 @@ use bellwether_store::Access;
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
 use crate::membership::changes::MemberStatus;
-use crate::peers::NO_CLUSTER_YET;
-use crate::vitals::Point;
+use crate::peers::{CERTIFICATE_MUST_NAME, LEADS_ELSEWHERE, NO_CLUSTER_YET};
+use crate::vitals::{ClusterEvent, Point};
 
 /// A follower that has not answered its leader for this time, and for two election timeouts, is silent. On a busy
 /// machine, single heartbeats fail.
 const MIN_SILENCE: Duration = Duration::from_secs(2);
+/// After an election, the requests that waited for the old leader may still fail for this long.
+const FAILOVER: Duration = Duration::from_secs(1);
 
 impl Session {
     /// With authentication on, the caller must have logged in.
@@ -57,6 +61,11 @@ impl Session {
         Ok(self.authorize("series", Access::Login)?.vitals.series.points())
     }
 
+    /// The latest elections, restarts and changes of the membership, the oldest first.
+    pub fn cluster_events(&self) -> Result<Vec<ClusterEvent>> {
+        Ok(self.authorize("series", Access::Login)?.vitals.timeline.events())
+    }
+
     /// The names of the members that do not answer this node. Unlike their addresses, they are no secret.
     pub fn silent_members(&self) -> Vec<String> {
         let Some(running) = self.running() else { return Vec::new() };
@@ -87,11 +96,13 @@ impl Session {
         let back_for = self.running().and_then(|running| running.registration.answering_for());
         let alarms = node.store.applied().alarms;
         let alarms: BTreeSet<&str> = alarms.all().iter().map(|alarm| alarm.kind.name()).collect();
+        let leader_known_for = vitals.leader_known_for();
         let is_uncommitted = |term, last_log| term == status.term && last_log > status.committed;
         Facts {
             node_id: status.name.to_string(),
             member_id: status.member.map(|id| id.to_string()),
             cluster_id: status.cluster.map(|id| id.to_string()),
+            cluster_name: config.cluster_name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_seconds: self.uptime().as_secs(),
             leader_id: status.leader.as_ref().map(ToString::to_string),
@@ -114,7 +125,11 @@ impl Session {
             failures,
             last_failure: failures.and_then(|_| vitals.outcomes.last_failure.lock().clone()),
             slow_requests: vitals.outcomes.slow.summary(),
-            connections: self.open_connections() as u64,
+            responses: recent.responses(leader_known_for.unwrap_or_default().saturating_sub(FAILOVER)),
+            last_failed_status: node.metrics.responses.last_failed_status(),
+            leader_known_seconds: leader_known_for.map(|time| time.as_secs()),
+            connections: node.metrics.clients.used(Resource::Connections) as u64,
+            most_connections: self.most_connections(),
             max_connections: Some(config.max_connections as u64),
             fsync: recent.latency(|sample| Some(sample.fsync)),
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
@@ -140,6 +155,8 @@ impl Session {
             retransmitted_share: recent.retransmitted_share(),
             keys: stats.keys,
             store_bytes: stats.row_bytes,
+            old_versions: node.store.old_versions(),
+            disk_bytes: Some(stats.disk_bytes + self.log_disk_bytes()),
             quota_bytes: Some(config.quota_backend_bytes).filter(|quota| *quota > 0),
             free_disk_bytes: self.free_disk_bytes(),
             min_free_bytes: config.min_free_bytes,
@@ -157,6 +174,19 @@ impl Session {
             audit_records_lost: node.requests.lost_records(),
             ..Facts::default()
         }
+    }
+
+    /// Only `root` learns the client's address.
+    fn most_connections(&self) -> Option<ConnectionHolder> {
+        let clients = &self.node().metrics.clients;
+        let most = clients.snapshots().into_iter().max_by_key(|client| client.connections)?;
+        let room =
+            clients.usage_of(most.address).has_room(Resource::Connections, self.config().max_connections);
+        Some(ConnectionHolder {
+            address: self.may(Access::Root).then(|| most.address.to_string()),
+            connections: most.connections as u64,
+            is_refused: room.is_err(),
+        })
     }
 
     /// `lost` has the members that large packets do not reach.
@@ -193,6 +223,9 @@ impl Session {
                 && peer.health().failing_for().is_none_or(|time| time < MIN_SILENCE);
             facts.failure = peer.health().failure();
             facts.refusal = facts.failure.as_deref().and_then(refusal_in);
+            facts.refuses_connections =
+                facts.failure.as_deref().and_then(ConnectFault::named_in) == Some(ConnectFault::Refused);
+            facts.silent_seconds = peer.health().failing_for().map(|time| time.as_secs());
             facts.late_pings = peer.health().late_pings();
             facts.clock_ahead_ms = peer.health().clock_ahead_ms();
 
@@ -211,7 +244,10 @@ impl Session {
             facts.replication = recent.latency(|sample| sample.replication.get(&member.id).copied());
             facts.lag_entries = view.last_log.unwrap_or(0).saturating_sub(seen.matched.unwrap_or(0));
             // A new leader does not know yet what its followers have.
-            facts.lag_ms = recent.age_ms(|sample| sample.term == view.term && sample.last_log > seen.matched);
+            facts.lag_ms = recent.age_ms(|sample| {
+                let was_member = sample.replication.contains_key(&member.id);
+                sample.term == view.term && was_member && sample.last_log > seen.matched
+            });
         }
         Some(facts)
     }
@@ -248,16 +284,19 @@ fn is_silent(member: &MemberView, role: Role, election_timeout: Duration) -> boo
     !member.has_started() || is_lost || (role == Role::Leader && misses_heartbeats)
 }
 
-/// Tells a refusal from silence. The errors of rustls have passed through hyper and tonic, so only their text is left.
+/// Tells a refusal from silence. The failure is a string, because it may come from the other member.
 fn refusal_in(failure: &str) -> Option<Refusal> {
-    let signs = [
+    let phrases = [
         (secret::OTHER_SECRET, Refusal::OtherSecret),
         (secret::NO_SECRET, Refusal::NoSecret),
         (NO_CLUSTER_YET, Refusal::NoData),
-        ("certificate", Refusal::Certificate),
-        ("fatal alert", Refusal::Certificate),
+        (LEADS_ELSEWHERE, Refusal::OtherMember),
+        (CERTIFICATE_MUST_NAME, Refusal::Certificate),
     ];
-    signs.into_iter().find(|(sign, _)| failure.contains(sign)).map(|(_, refusal)| refusal)
+    let named = phrases.into_iter().find(|(phrase, _)| failure.contains(phrase)).map(|(_, refusal)| refusal);
+    let is_about_certificates =
+        ConnectFault::named_in(failure).is_some_and(ConnectFault::is_about_certificates);
+    named.or(is_about_certificates.then_some(Refusal::Certificate))
 }
 
 /// The settings whose difference would make the cluster's behaviour depend on the node that leads or answers.

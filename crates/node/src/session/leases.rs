@@ -56,7 +56,9 @@ impl Session {
         options: WriteOptions,
     ) -> Result<(i64, Written<Granted>)> {
         let id = id.or_else(|| self.id_by_idempotency_key()).unwrap_or_else(random_id);
-        Ok((id, self.write(Op::LeaseGrant(LeaseGrant { id, ttl_s }), None, options).await?))
+        let written = self.write(Op::LeaseGrant(LeaseGrant { id, ttl_s }), None, options).await?;
+        self.note_lease_owner(id);
+        Ok((id, written))
     }
 
     /// Grants a lease for the time to live of this key. It ends early once it has had the key, and has none any more.

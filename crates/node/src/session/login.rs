@@ -181,10 +181,19 @@ impl Logins {
 
 impl Session {
     /// Returns a token for a user's name and password.
+    ///
+    /// Without a leader, the users that this member knows decide, because operators must get in during an outage. If
+    /// the password has been changed since, the token is valid only on members that do not know that yet.
     pub async fn login(&self, name: &str, password: &str, timeout: Duration) -> Result<String> {
         let logins = &self.node().logins;
-        self.readable(ReadOptions::newest(false, timeout)).await?;
-        let check = logins.by_password(name, password, self.address());
+        let options =
+            ReadOptions { awaits_leader: !self.is_leaderless(), ..ReadOptions::newest(false, timeout) };
+        let is_current = self.readable(options).await;
+        let check = async {
+            let login = logins.by_password(name, password, self.address()).await;
+            // The password may be newer than this member's users, so the client should try again.
+            login.map_err(|error| is_current.err().filter(|_| error.is_unauthorized()).unwrap_or(error))
+        };
         let Login { name, revision, .. } = self.track_login(name, check).await?;
         logins.tokens.make(&name, revision, &logins.store.users(), logins.clock.now_ms())
     }

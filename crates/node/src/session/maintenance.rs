@@ -54,6 +54,11 @@ impl Session {
         self.store().stats()
     }
 
+    /// Returns the number of replaced values and deletions that the store still has.
+    pub fn old_versions(&self) -> u64 {
+        self.store().old_versions()
+    }
+
     /// Returns the size of the log on disk in bytes.
     pub fn log_disk_bytes(&self) -> u64 {
         self.node().log.disk_bytes()

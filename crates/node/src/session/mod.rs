@@ -11,6 +11,7 @@
 //! - [`idempotency`]: writes that can be repeated safely;
 //! - [`observe`]: data for the web page, and `relay`: requests for another member;
 //! - `requests`: the description of each request, for `top`, the slow-request log and the audit log;
+//! - `usage`: what each client holds;
 //! - `login`, `tokens`, `login_throttle`: authentication.
 //!
 //! None of these files has the node itself. Only [`auth`] has it, and gives access after it has
@@ -39,6 +40,7 @@ mod requests;
 mod revert;
 mod status;
 mod tokens;
+mod usage;
 mod users;
 mod watches;
 
@@ -59,13 +61,15 @@ pub use self::login::{Credentials, Logins, hash_of as password_hash};
 pub use self::moments::Timeline;
 pub use self::revert::{Difference, RevertAction, RevertPart, RevertQuery};
 pub use self::status::{Leadership, Status};
+pub use self::usage::ClientUsage;
+pub(crate) use self::usage::LeaseOwners;
 pub use self::watches::{WatchEvent, Watches};
 // The name in released versions.
 #[doc(hidden)]
 pub use self::watches::WatchEvent as Told;
 pub use crate::reads::ReadOptions;
 pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
-pub use crate::vitals::{POINT_SPAN, Point};
+pub use crate::vitals::{ClusterEvent, ClusterEventKind, FAIR_TIMEOUT, POINT_SPAN, Point};
 pub use crate::writes::{WriteOptions, Written};
 
 impl Session {

@@ -92,8 +92,17 @@ impl Session {
 
     /// Reports a request that a protocol denies before it parses the request. Ignores other errors.
     pub fn note_denial(&self, method: &str, path: &str, error: &Error) {
+        self.note_denial_of(Kind::Read, method, path, error);
+    }
+
+    /// Like [`Session::note_denial`], for a request that was meant to change something.
+    pub fn note_denied_write(&self, method: &str, path: &str, error: &Error) {
+        self.note_denial_of(Kind::Write, method, path, error);
+    }
+
+    fn note_denial_of(&self, kind: Kind, method: &str, path: &str, error: &Error) {
         if is_denial(error) {
-            let mut tracked = self.track("request", Kind::Read, None);
+            let mut tracked = self.track("request", kind, None);
             let route = || Subject::Route(Excerpt::of(format!("{method} {path}").as_bytes()));
             self.node().requests.describe(&mut tracked.request, route);
             tracked.finish(Outcome::Failed(error));

@@ -8,6 +8,8 @@ use serde::{Serialize, Serializer};
 use crate::health::{CHECKING, no_leader};
 use crate::membership::changes::MemberStatus;
 use crate::vitals::applying::STOPPED;
+use bellwether_base::advice::IS_LEARNER;
+use bellwether_base::clients::Resource;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
 use bellwether_raft::election::{Condition, Reason};
 use bellwether_raft::types::Aim;
@@ -191,7 +193,7 @@ impl Session {
             Some(me) if me.voter || me.aim == Aim::Learn && duty == Duty::Replica => {}
             Some(me) if me.aim == Aim::Learn => {
                 return Some(format!(
-                    "this node is a learner: `bellwether member promote {}` makes it a voter",
+                    "{IS_LEARNER}: `bellwether member promote {}` makes it a voter",
                     me.name
                 ));
             }
@@ -211,12 +213,19 @@ impl Session {
         if !self.node().reads.has_recovered() {
             return Some("catching up with the data from before the restart".to_owned());
         }
-        let limit = self.config().max_connections;
-        (self.open_connections() >= limit)
-            .then(|| format!("all {limit} connections are in use, so new clients are refused"))
+        self.why_connections_are_refused()
     }
 
-    pub(super) fn open_connections(&self) -> usize {
-        usize::try_from(self.node().metrics.connections.get()).unwrap_or(0)
+    /// A load balancer that has used up its own share must move on, but other clients need not.
+    fn why_connections_are_refused(&self) -> Option<String> {
+        let (clients, limit) = (&self.node().metrics.clients, self.config().max_connections);
+        if clients.used(Resource::Connections) >= limit {
+            return Some(format!("all {limit} connections are in use, so new clients are refused"));
+        }
+        let address = self.address()?.to_canonical();
+        let is_refused = clients.usage_of(address).has_room(Resource::Connections, limit).is_err();
+        is_refused.then(|| {
+            format!("{address} has its share of the {limit} connections, so its new ones are refused")
+        })
     }
 }

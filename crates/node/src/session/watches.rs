@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
 use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
+use bellwether_base::clients::{Held, Resource};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::{Consistency, Revision};
@@ -19,8 +20,9 @@ pub struct Watches {
     /// The session that created the latest watch. All watches of a stream belong to the same client.
     session: Session,
     stream: WatchStream,
-    /// For each watch, the store's `auth_revision` when the watch was last allowed.
-    judged: BTreeMap<i64, u64>,
+    /// For each watch, the store's `auth_revision` when the watch was last allowed, and its part of the client's share.
+    judged: BTreeMap<i64, (u64, Option<Held>)>,
+    _share: Option<Held>,
 }
 
 /// A message to the client of a stream.
@@ -57,7 +59,12 @@ impl Session {
         let refused =
             |why: RefusedWatch| Error::Overloaded { why: why.to_string(), retry_after: RETRY_AFTER };
         let stream = node.watching.open_stream().map_err(refused)?;
-        Ok(Watches { session: self.clone(), stream, judged: BTreeMap::new() })
+        let limit = node.watching.limits().streams;
+        let share = self.take_share(Resource::WatchStreams, limit).map_err(|_| {
+            let why = format!("this client has its share of the member's {limit} watch streams");
+            Error::Overloaded { why, retry_after: RETRY_AFTER }
+        })?;
+        Ok(Watches { session: self.clone(), stream, judged: BTreeMap::new(), _share: share })
     }
 }
 
@@ -71,9 +78,13 @@ impl Watches {
     ) -> Result<Result<CreatedWatch, RefusedWatch>> {
         let at = allowed_at(session, &spec.subject.range)?;
         self.session = session.clone();
+        let limit = session.node().watching.limits().watches;
+        let Ok(share) = session.take_share(Resource::Watches, limit) else {
+            return Ok(Err(RefusedWatch::TooMany(limit)));
+        };
         let created = self.stream.create(spec);
         if let Ok(created) = &created {
-            self.judged.insert(created.id, at);
+            self.judged.insert(created.id, (at, share));
         }
         Ok(created)
     }
@@ -86,6 +97,11 @@ impl Watches {
 
     pub fn ask_progress(&mut self) {
         self.stream.ask_progress();
+    }
+
+    /// The revision up to which [`Watches::next`] has returned all events. It is known after the end, too.
+    pub fn given_upto(&self) -> Option<Revision> {
+        self.stream.given_upto()
     }
 
     pub fn revision(&self) -> Revision {
@@ -119,7 +135,7 @@ impl Watches {
 
     /// Checks the permission again if users or permissions have changed since the last check.
     fn authorize_again(&mut self, id: i64) -> Result<()> {
-        if let Some(judged) = self.judged.get_mut(&id)
+        if let Some((judged, _)) = self.judged.get_mut(&id)
             && self.session.store().auth_revision() != *judged
             && let Some(subject) = self.stream.subject(id)
         {

@@ -9,6 +9,7 @@
 //! - `episodes`: which rare events of the last five minutes would those medians hide?
 //! - `incidents`: which crashes and elections were there in the last ten minutes, even before a restart?
 //! - `series`: how did the last hour look, for the charts of the web console?
+//! - `timeline`: which elections, restarts and changes of the membership were there?
 
 pub mod applying;
 mod episodes;
@@ -17,9 +18,11 @@ mod outcomes;
 mod probe;
 mod recent;
 mod series;
+mod timeline;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -38,8 +41,11 @@ use self::outcomes::Outcomes;
 use self::probe::Prober;
 use self::recent::{Recent, Sample};
 use self::series::Series;
+use self::timeline::Timeline;
 
+pub use self::outcomes::FAIR_TIMEOUT;
 pub use self::series::{POINT_SPAN, Point};
+pub use self::timeline::{ClusterEvent, ClusterEventKind};
 
 /// A disk or a thread that takes this long has stalled: it is longer than the default election timeout.
 const STALL: Duration = Duration::from_millis(500);
@@ -50,12 +56,17 @@ pub struct Vitals {
     pub outcomes: Outcomes,
     pub incidents: Incidents,
     pub series: Series,
+    pub timeline: Timeline,
     pub prober: Prober,
     pub fsync_stalls: EpisodeLog,
     pub pauses: EpisodeLog,
     pub disk: Arc<FencedDisk>,
     /// For each member, the number of its last known start, and the times of those that this node has seen.
     starts: Mutex<BTreeMap<MemberId, (u64, EpisodeLog)>>,
+    /// The time since which this node has known its present leader.
+    leader_since: Mutex<Option<Instant>>,
+    was_repaired: AtomicBool,
+    has_crashed: AtomicBool,
     /// A simulated node must not look at the real machine.
     is_real: bool,
 }
@@ -67,11 +78,15 @@ impl Vitals {
             outcomes: Outcomes::default(),
             incidents: Incidents::load(world),
             series: Series::default(),
+            timeline: Timeline::default(),
             prober: Prober::default(),
             fsync_stalls: EpisodeLog::default(),
             pauses: EpisodeLog::default(),
             disk,
             starts: Mutex::default(),
+            leader_since: Mutex::default(),
+            was_repaired: AtomicBool::new(false),
+            has_crashed: AtomicBool::new(false),
             is_real: matches!(world.workers, Workers::Threads),
         }
     }
@@ -80,6 +95,23 @@ impl Vitals {
     pub fn restarts_of(&self, member: MemberId) -> u64 {
         let starts = self.starts.lock();
         starts.get(&member).and_then(|(_, seen)| seen.summary()).map_or(0, |seen| seen.recent)
+    }
+
+    /// Notes that this start has replaced a damaged table.
+    pub fn note_repair(&self) {
+        self.was_repaired.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes a crash, unless this node has stopped on purpose to repair its table.
+    pub fn note_unclean_start(&self) {
+        if !self.was_repaired.load(Ordering::Relaxed) {
+            self.has_crashed.store(true, Ordering::Relaxed);
+            self.incidents.note_crash();
+        }
+    }
+
+    pub fn leader_known_for(&self) -> Option<Duration> {
+        self.leader_since.lock().map(|since| since.elapsed())
     }
 
     /// Must run on the core.
@@ -96,13 +128,20 @@ impl Vitals {
     pub async fn keep_measuring(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
         let Registration { consensus, log, store, boots: runs, .. } = &*registration;
         let (mut awake_since, mut stall, mut led_term) = (Instant::now(), Duration::ZERO, None);
+        let has_crashed = self.has_crashed.load(Ordering::Relaxed);
+        let start = if has_crashed { ClusterEventKind::Crashed } else { ClusterEventKind::Started };
+        self.timeline.note(start, consensus.options().name.as_str());
         loop {
+            metrics.clients.tick();
+            self.timeline.look(consensus);
             let sample = self.sample(consensus, &metrics);
             self.series.note(&sample, &self.outcomes, || {
                 (store.stats(), self.is_real.then(process::resident_bytes).flatten())
             });
             self.recent.add(sample);
-            runs.all().into_iter().for_each(|(member, last)| self.note_start(member, last.run.starts));
+            runs.all()
+                .into_iter()
+                .for_each(|(member, last)| self.note_start(consensus, member, last.run.starts));
 
             let next = Instant::now() + SAMPLE_PAUSE;
             while Instant::now() < next {
@@ -125,19 +164,28 @@ impl Vitals {
         Sample { cpu_limit, segments, ..self.recent.sample(consensus, metrics, &self.outcomes) }
     }
 
-    fn note_start(&self, member: MemberId, number: u64) {
+    fn note_start(&self, consensus: &Consensus, member: MemberId, number: u64) {
         let mut starts = self.starts.lock();
         let (known, seen) = starts.entry(member).or_insert_with(|| (number, EpisodeLog::default()));
         // After its own start, this node first learns of the starts that it has missed.
         if std::mem::replace(known, number) < number && self.recent.covers(2 * SAMPLE_PAUSE) {
             seen.note(Duration::ZERO);
+            if let Some(started) = consensus.view().member(member).filter(|_| member != consensus.me()) {
+                self.timeline.note(ClusterEventKind::Started, started.name.as_str());
+            }
         }
     }
 
     /// `led_term` is the last term in which this run has known a leader.
     fn note_election(&self, consensus: &Consensus, led_term: &mut Option<Term>) {
         let summary = consensus.summary();
-        let before = summary.leader.and_then(|_| led_term.replace(summary.term));
+        let before = summary.leader.as_ref().and_then(|_| led_term.replace(summary.term));
+
+        let mut leader_since = self.leader_since.lock();
+        let unchanged = leader_since.filter(|_| before == Some(summary.term));
+        *leader_since = summary.leader.map(|_| unchanged.unwrap_or_else(Instant::now));
+        drop(leader_since);
+
         let is_accident =
             before.is_some_and(|before| before < summary.term && !consensus.was_handed_over(before));
         // Only voters hear of a transfer.

@@ -16,12 +16,48 @@ use bellwether_base::metrics::Timings;
 /// A request that takes this long is remembered, and so is a client that gives up after this time.
 const SLOW: Duration = Duration::from_secs(1);
 /// A shorter timeout says more about the client than about the cluster.
-const FAIR_TIMEOUT: Duration = Duration::from_millis(500);
+pub const FAIR_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct Latencies {
     pub all: Timings,
     worst_us: AtomicU64,
+    buckets: Buckets,
+}
+
+/// Each doubling of the latency has this many buckets, so a percentile is at most an eighth too high.
+const STEPS: u64 = 8;
+/// The last bucket ends at more than an hour.
+const BUCKETS: usize = 32 * STEPS as usize;
+
+/// The number of requests by their latency in microseconds.
+struct Buckets([AtomicU64; BUCKETS]);
+
+impl Default for Buckets {
+    fn default() -> Self {
+        Self([const { AtomicU64::new(0) }; BUCKETS])
+    }
+}
+
+impl Buckets {
+    fn note(&self, micros: u64) {
+        // The highest four bits choose the bucket, as in an HDR histogram.
+        let shift = u64::from(micros.max(STEPS).ilog2() - STEPS.ilog2());
+        let bucket = (shift * STEPS + (micros >> shift)) as usize;
+        self.0[bucket.min(BUCKETS - 1)].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The end of the bucket that has the 99th percentile. Empties all buckets.
+    fn take_p99_us(&self) -> Option<u64> {
+        let counts = self.0.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
+        let (allowed, mut slower) = (counts.iter().sum::<u64>() / 100, 0);
+        let bucket = counts.iter().rposition(|count| {
+            slower += count;
+            slower > allowed
+        })? as u64;
+        let shift = (bucket / STEPS).saturating_sub(1);
+        Some((bucket - shift * STEPS + 1) << shift)
+    }
 }
 
 impl Latencies {
@@ -29,14 +65,17 @@ impl Latencies {
         self.all.note(time);
         // Reading first keeps the cache line shared among the serving threads.
         let micros = time.as_micros() as u64;
+        self.buckets.note(micros);
         if micros > self.worst_us.load(Ordering::Relaxed) {
             self.worst_us.fetch_max(micros, Ordering::Relaxed);
         }
     }
 
-    /// The longest latency since the last call.
-    pub fn take_worst_ms(&self) -> f64 {
-        self.worst_us.swap(0, Ordering::Relaxed) as f64 / 1000.0
+    /// The 99th percentile and the longest of the latencies since the last call, in milliseconds.
+    pub fn take_tail_ms(&self) -> Option<(f64, f64)> {
+        let worst_us = self.worst_us.swap(0, Ordering::Relaxed);
+        let p99_us = self.buckets.take_p99_us()?.min(worst_us);
+        Some((p99_us as f64 / 1000.0, worst_us as f64 / 1000.0))
     }
 }
 
@@ -99,5 +138,23 @@ impl Outcomes {
         if time >= SLOW {
             self.slow.note(time);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_99th_percentile_leaves_out_the_slowest_hundredth() {
+        let latencies = Latencies::default();
+        for unit_us in [1, 37, 50_000] {
+            (1..=1000).for_each(|number| latencies.note(Duration::from_micros(number * unit_us)));
+            latencies.note(Duration::from_secs(100));
+            let (p99_ms, worst_ms) = latencies.take_tail_ms().expect("there were requests");
+            let ratio = p99_ms * 1000.0 / (991 * unit_us) as f64;
+            assert!((1.0..1.13).contains(&ratio) && worst_ms == 100_000.0, "{unit_us}: {p99_ms}");
+        }
+        assert_eq!(latencies.take_tail_ms(), None);
     }
 }

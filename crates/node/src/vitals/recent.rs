@@ -16,9 +16,10 @@ use super::SAMPLE_PAUSE;
 use super::outcomes::Outcomes;
 use bellwether_base::env::process::{CpuLimit, Segments};
 use bellwether_base::metrics::quantile::Buckets;
+use bellwether_base::metrics::responses::Tally;
 use bellwether_base::metrics::{Metrics, Timings, Total};
 use bellwether_base::types::{LogIndex, MemberId, Term};
-use bellwether_doctor::Latency;
+use bellwether_doctor::{Latency, Responses};
 use bellwether_raft::Consensus;
 
 /// Long enough to ignore a stall, and short enough that a finding follows its cause within seconds.
@@ -40,6 +41,7 @@ pub struct Sample {
     pub reads: Total,
     pub failed: u64,
     pub timed_out: u64,
+    pub responses: Tally,
     pub fsync: Total,
     pub core_delay: Total,
     pub serving_delay: Total,
@@ -96,6 +98,7 @@ impl Recent {
             reads: outcomes.reads.all.total(),
             failed: outcomes.failed.load(Ordering::Relaxed),
             timed_out: outcomes.timed_out.load(Ordering::Relaxed),
+            responses: metrics.responses.tally(),
             fsync: Buckets::of([&metrics.log_fsync_seconds]).total(),
             core_delay: self.core.delays.total(),
             serving_delay: self.serving.delays.total(),
@@ -152,6 +155,19 @@ impl Recent {
 
     pub fn timeouts(&self) -> u64 {
         self.change(|first, last| Some(last.timed_out - first.timed_out)).unwrap_or(0)
+    }
+
+    /// The responses of each second of the window that has begun within `span`. The oldest comes first.
+    pub fn responses(&self, span: Duration) -> Vec<Responses> {
+        let samples = self.samples.lock();
+        let recent = samples.iter().filter(|sample| sample.at.elapsed() <= span);
+        let tallies: Vec<Tally> = recent.map(|sample| sample.responses).collect();
+        let seconds = tallies.windows(2).map(|pair| Responses {
+            served: pair[1].served - pair[0].served,
+            failed: pair[1].failed - pair[0].failed,
+            rejected: pair[1].rejected - pair[0].rejected,
+        });
+        seconds.collect()
     }
 
     /// The CPU quota in cores, and the share of the window in which it ran out.

@@ -26,8 +26,10 @@ pub struct Point {
     reads_per_second: f64,
     failures_per_second: f64,
     write_ms: Option<f64>,
+    p99_write_ms: Option<f64>,
     worst_write_ms: Option<f64>,
     read_ms: Option<f64>,
+    p99_read_ms: Option<f64>,
     worst_read_ms: Option<f64>,
     fsync_ms: Option<f64>,
     keys: u64,
@@ -63,16 +65,22 @@ impl Series {
         let mean_ms =
             |now: Total, start: Total| now.mean_since(start).map(|seconds| rounded(seconds * 1000.0));
         let (write_ms, read_ms) = (mean_ms(now.writes, start.writes), mean_ms(now.reads, start.reads));
+        let (p99_write_ms, worst_write_ms) = outcomes.writes.take_tail_ms().unzip();
+        let (p99_read_ms, worst_read_ms) = outcomes.reads.take_tail_ms().unzip();
+        // The first count lacks refusals before a session, and the second those within a stream.
+        let failures = rate(now.failed, start.failed).max(rate(now.responses.failed, start.responses.failed));
         let (stats, resident_bytes) = sizes();
         let point = Point {
             ago_seconds: 0,
             writes_per_second: rate(now.writes.count, start.writes.count),
             reads_per_second: rate(now.reads.count, start.reads.count),
-            failures_per_second: rate(now.failed, start.failed),
+            failures_per_second: failures,
             write_ms,
-            worst_write_ms: write_ms.and(Some(outcomes.writes.take_worst_ms())),
+            p99_write_ms,
+            worst_write_ms,
             read_ms,
-            worst_read_ms: read_ms.and(Some(outcomes.reads.take_worst_ms())),
+            p99_read_ms,
+            worst_read_ms,
             fsync_ms: mean_ms(now.fsync, start.fsync),
             keys: stats.keys,
             store_bytes: stats.row_bytes,

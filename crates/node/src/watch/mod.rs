@@ -108,7 +108,7 @@ pub enum RefusedWatch {
     TooManyStreams(usize),
     #[error("this stream has reached its maximum of {0} watches")]
     TooManyOnStream(usize),
-    #[error("this member has reached its maximum of {0} watches")]
+    #[error("this member has reached its maximum of {0} watches, or this client its share of them")]
     TooMany(usize),
     #[error("the keys of all watches on this member have reached their maximum of {0} bytes")]
     TooManyKeyBytes(usize),
@@ -132,6 +132,10 @@ impl Hub {
     pub fn new(store: Store, metrics: Arc<Metrics>, limits: Limits) -> Self {
         let state = Mutex::new(WatchState::new(limits.clone(), metrics, store.revision()));
         Self { inner: Arc::new(Inner { store, limits, state, compacted: Default::default() }) }
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.inner.limits
     }
 
     /// Opens a stream without watches.

@@ -396,6 +396,12 @@ impl WatchState {
         }
     }
 
+    /// The revision up to which all watchers of the stream have been given everything. `None` without a watcher.
+    pub fn given_upto(&self, stream: usize) -> Option<Revision> {
+        let watchers = self.streams[stream].by_id.values().map(|number| &self.watchers[*number]);
+        watchers.map(|watcher| if watcher.behind { watcher.next - 1 } else { self.revision }).min()
+    }
+
     /// Queues a progress report for each watcher that asked for them and has been given nothing
     /// since the last tick.
     pub fn tick(&mut self, number: usize) {

@@ -68,6 +68,11 @@ impl WatchStream {
         inner.state.lock().ask_bookmark(self.number, revision);
     }
 
+    /// Like the answer to [`WatchStream::ask_progress`], but at once, and also after the stream has ended.
+    pub(crate) fn given_upto(&self) -> Option<Revision> {
+        self.hub.inner.state.lock().given_upto(self.number)
+    }
+
     /// The store's revision, for the header of responses that carry no [`Delivery`].
     pub fn revision(&self) -> Revision {
         self.hub.inner.store.revision()

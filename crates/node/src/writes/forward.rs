@@ -111,6 +111,7 @@ async fn receive(consensus: &Consensus, leader: MemberId, reply: pb::ForwardRepl
         }),
         Some(Reply::NotApplied(why)) => {
             // A stopping leader refuses writes before it names its successor. They then wait for that one.
+            // This string is part of the protocol, because released leaders send nothing else.
             if why == Error::Stopping.to_string() {
                 consensus.expect_handover();
             }

@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 use bellwether_base::env::Net;
+use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::metrics::{Counted, Traffic};
 use bellwether_base::proto::peer::peer_client::PeerClient;
 use bellwether_base::proto::peer::{Header, Ping};
@@ -121,8 +122,9 @@ impl Connection {
     ) -> Result<Self, String> {
         let traffic = Traffic::default();
         let connecting = async { connect(net, endpoint(url)?, timing, [traffic.clone(), total]).await };
-        let client =
-            connecting.await.map_err(|error| format!("cannot reach {url}: {}", root_cause(&error)))?;
+        let client = connecting
+            .await
+            .map_err(|error| format!("cannot reach {url}: {}", ConnectFault::describe(&error)))?;
         Ok(Self {
             client,
             header,

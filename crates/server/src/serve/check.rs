@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-use bellwether_base::env::disk::sync_data;
+use bellwether_base::env::disk::{sync_all, sync_data};
 use bellwether_base::env::lines::LineFile;
 use bellwether_base::env::net::{Net, RealNet};
 use bellwether_base::env::process;
@@ -64,6 +64,13 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
         file.write_all(&vec![1; FIRST_FILES_BYTES]).with_context(|| cannot("write"))?;
     }
     sync_data(&file).with_context(|| cannot("sync"))?;
+    // Some network shares sync files, but no directories.
+    let synced = fs::File::open(existing).and_then(|open| sync_all(&open));
+    match synced {
+        // The start syncs only its own directory, which it will be able to read.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && existing != absolute => {}
+        synced => synced.with_context(|| format!("cannot sync the directory {}", existing.display()))?,
+    }
 
     // A restore or a copy that another user has made leaves files that this one can only read.
     let log = dir.join("log");

@@ -1,4 +1,4 @@
-//! What the process does on a signal: SIGTERM and SIGINT stop it, and SIGHUP reloads its credentials.
+//! The signals of the process: SIGTERM and SIGINT stop it, and SIGHUP reloads its credentials.
 
 use std::io::{self, IsTerminal};
 

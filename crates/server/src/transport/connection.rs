@@ -25,16 +25,21 @@ use tokio::runtime::{self, Handle};
 use super::activity::{Activity, Cut, Kind};
 use super::greeting::{Greeting, Watched};
 use super::leftover::lend;
+use super::place::Place;
 use super::reply::Tracked;
+use super::responses::{Purpose, Unanswered};
 use super::websocket::Socket;
 use super::{Application, FLUSH_TIMEOUT, Life, ListenerSettings, RequestBody, Server, TlsMode, http2};
 use bellwether_api::ReplyBody;
+use bellwether_api::admission::MAX_LONG_CALLS;
 use bellwether_api::event_source;
 use bellwether_api::limits::Limits;
+use bellwether_base::clients::{Exhausted, Held, Resource};
 use bellwether_base::env::net::{Audience, BoxStream, Remote};
 use bellwether_base::env::threads::run_on;
 use bellwether_base::env::tls::TlsPeer;
 use bellwether_base::env::{Security, Tls};
+use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
 
 /// A connection that was accepted.
 pub struct Arrival {
@@ -43,20 +48,19 @@ pub struct Arrival {
     pub settings: ListenerSettings,
     /// The runtime that accepted the connection.
     pub accepted_on: runtime::Id,
-    /// True if the limit of connections had been reached. As long as that lasts, a client on this connection
-    /// gets 503, and a member or a health check is served.
-    pub full: bool,
+    /// Without a place, a client on this connection gets 503, and a member or a health check is served.
+    pub place: Arc<Place>,
 }
 
 /// Serves one connection until it ends or is cut off.
 pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activity: Arc<Activity>) {
-    let Arrival { stream, address, settings, accepted_on, full } = arrival;
+    let Arrival { stream, address, settings, accepted_on, place } = arrival;
     let is_here = Handle::current().id() == accepted_on;
     let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
-    let mut io = Watched::new(stream, activity.clone(), &server.metrics);
+    let mut io = Watched::new(stream, activity.clone(), &server.metrics, place.client.traffic.clone());
     let identified = tokio::select! {
         biased;
-        identified = under_deadlines(&server, &activity, identify(&mut io, &server, settings)) => identified,
+        identified = under_deadlines(&server, &activity, &place, identify(&mut io, &server, settings)) => identified,
         // A client that has sent nothing yet has no current request.
         () = server.ending.draining.cancelled() => return,
     };
@@ -64,12 +68,19 @@ pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activ
         Some(Ok(identified)) => identified,
         Some(Err(error)) if is_refusal(&error) => {
             server.metrics.refuse("strangers");
+            // Only the refusal of a member has another kind.
+            if error.kind() == io::ErrorKind::InvalidData {
+                server.metrics.responses.note(NO_RESPONSE, Some(Service::Rejected));
+            }
             tracing::warn!(%address, "Connection rejected: {error}");
             return;
         }
         // The client is gone, or has sent nothing in time.
         _ => return,
     };
+    if greeting == Greeting::Member {
+        place.pass_to_member(&server.metrics.clients);
+    }
     let must_be_secure = settings.tls == TlsMode::ByCertificate
         && server.security.tls.as_ref().is_some_and(Tls::is_for_clients);
     let lacks_tls = must_be_secure && shown.is_none();
@@ -78,7 +89,7 @@ pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activ
     let user = tls.as_ref().and_then(|(tls, certificate)| tls.user_of(certificate));
     let remote = Remote { user, certificate, audience: settings.audience, ..Remote::new(address) };
     let remote = Arc::new(remote);
-    let requests = Requests { server, activity, full, greeting, remote, lacks_tls };
+    let requests = Requests { server, activity, place, greeting, remote, lacks_tls };
     let serving = serve(io, requests);
     match tls {
         None => serving.await,
@@ -153,6 +164,7 @@ fn is_refusal(error: &io::Error) -> bool {
 async fn under_deadlines<A, T>(
     server: &Server<A>,
     activity: &Activity,
+    place: &Place,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let mut work = pin!(work);
@@ -161,7 +173,7 @@ async fn under_deadlines<A, T>(
         tokio::select! {
             biased;
             done = work.as_mut() => return Some(done),
-            () = check.as_mut() => match activity.check(&server.limits, server.is_full()) {
+            () = check.as_mut() => match activity.check(&server.limits, place.is_scarce()) {
                 Ok(again) => check.as_mut().reset(again),
                 // A client may be sending a request at this moment. It must learn that the server has not
                 // accepted the request.
@@ -232,7 +244,7 @@ async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
 pub struct Requests<A> {
     server: Arc<Server<A>>,
     activity: Arc<Activity>,
-    full: bool,
+    place: Arc<Place>,
     greeting: Greeting,
     remote: Arc<Remote>,
     /// True if a client speaks plaintext although it must use TLS.
@@ -241,7 +253,7 @@ pub struct Requests<A> {
 
 impl<A: Application> Requests<A> {
     async fn under_deadlines(&self, speaking: impl Future<Output = ()>) {
-        under_deadlines(&self.server, &self.activity, speaking).await;
+        under_deadlines(&self.server, &self.activity, &self.place, speaking).await;
     }
 
     pub fn limits(&self) -> &Limits {
@@ -265,17 +277,51 @@ impl<A: Application> Requests<A> {
         &self,
         request: Request<B>,
     ) -> impl Future<Output = Response<Tracked>> + Send + 'static + use<A, B> {
-        let guard = self.activity.begin(self.kind(&request));
-        let app = &self.server.app;
+        let kind = self.kind(&request);
+        let guard = self.activity.begin(kind);
+        let Server { app, metrics, .. } = &*self.server;
+        let is_member = self.greeting == Greeting::Member;
+        let unanswered =
+            (!is_member).then(|| Unanswered::new(metrics.clone(), &request, self.purpose(&request, kind)));
+
         // The future is on the heap, because its state is large and would be moved several times.
-        let answer = match self.refusal(&request) {
-            Some(refusal) => Either::Left(std::future::ready(refusal)),
-            None if self.greeting == Greeting::Member => {
-                Either::Right(app.handle_member(request, &self.remote).boxed())
+        let (answer, share) = match self.admit(&request, kind) {
+            Err(refusal) => (Either::Left(std::future::ready(*refusal)), None),
+            Ok(share) if is_member => {
+                (Either::Right(app.handle_member(request, &self.remote).boxed()), share)
             }
-            None => Either::Right(app.handle(request, &self.remote).boxed()),
+            Ok(share) => (Either::Right(app.handle(request, &self.remote).boxed()), share),
         };
-        answer.map(|response| response.map(|body| Tracked::new(body, guard)))
+        answer.map(|response| {
+            if let Some(unanswered) = unanswered {
+                unanswered.answer(&response);
+            }
+            response.map(|body| Tracked::new(body, guard).holding(share))
+        })
+    }
+
+    fn purpose<B>(&self, request: &Request<B>, kind: Kind) -> Purpose {
+        let app = &self.server.app;
+        if app.is_for_operators(request.uri().path()) {
+            Purpose::Check
+        } else if kind != Kind::Request || request.uri().query().is_some_and(|query| app.may_wait(query)) {
+            Purpose::Wait
+        } else {
+            Purpose::Work
+        }
+    }
+
+    /// Returns the client's share for a request that may last forever.
+    fn admit<B>(&self, request: &Request<B>, kind: Kind) -> Result<Option<Held>, Box<Response<ReplyBody>>> {
+        if let Some(refusal) = self.refusal(request) {
+            return Err(refusal.into());
+        }
+        let share = (kind == Kind::Endless)
+            .then(|| self.place.client.clone().take(Resource::LongCalls, MAX_LONG_CALLS));
+        share.transpose().map_err(|_| {
+            self.server.metrics.refuse("streams");
+            later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LONG_CALLS).into()
+        })
     }
 
     /// Opens a WebSocket if the client asks for one where the application has one.
@@ -315,9 +361,15 @@ impl<A: Application> Requests<A> {
         if self.lacks_tls {
             return Some(refusal(StatusCode::BAD_REQUEST, LACKS_TLS));
         }
-        if self.full && self.server.is_full() && !self.server.app.is_for_operators(request.uri().path()) {
+        if let Err(exhausted) = self.place.take()
+            && !self.server.app.is_for_operators(request.uri().path())
+        {
             self.server.metrics.refuse("connections");
-            let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, TOO_MANY_CONNECTIONS);
+            let text = match exhausted {
+                Exhausted::Node => TOO_MANY_CONNECTIONS,
+                Exhausted::Client => TOO_MANY_OWN_CONNECTIONS,
+            };
+            let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, text);
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             return Some(reply);
         }
@@ -330,6 +382,8 @@ impl<A: Application> Requests<A> {
 }
 
 const TOO_MANY_CONNECTIONS: &str = r#"{"error":"Too many connections","outcome":"not_applied","hint":"this node has reached its maximum of connections; reuse connections, or try another node"}"#;
+const TOO_MANY_OWN_CONNECTIONS: &str = r#"{"error":"Too many connections","outcome":"not_applied","hint":"your IP address has its share of this node's connections; close or reuse some, or try another node"}"#;
+const TOO_MANY_LONG_CALLS: &str = r#"{"error":"Too many streams","outcome":"not_applied","hint":"your IP address has its share of this node's watches and waiting calls; end some, or try another node"}"#;
 const TOO_MANY_STREAMS: &str = r#"{"error":"Too many streams on one connection","outcome":"not_applied","hint":"end some watches or waiting calls, or open another connection"}"#;
 
 const LACKS_TLS: &str =

@@ -14,7 +14,7 @@ use super::frames::Frames;
 use super::probes::PROBE;
 use bellwether_base::env::net::{BoxStream, MEMBER_PREFACE};
 use bellwether_base::env::tls::{self, Tls, TlsPeer};
-use bellwether_base::metrics::{Counted, Metrics};
+use bellwether_base::metrics::{Counted, Metrics, Traffic};
 
 /// The first bytes of HTTP/2 (RFC 9113, section 3.4). No HTTP/1 request begins with them.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -34,7 +34,8 @@ pub enum Greeting {
 
 /// A stream that reports to the [`Activity`] when bytes arrive.
 pub struct Watched {
-    stream: Counted<BoxStream>,
+    /// Counted for the node, and for the client.
+    stream: Counted<Counted<BoxStream>>,
     activity: Arc<Activity>,
     /// Bytes that must be read again: those that showed the protocol, or a probe that was held back.
     first: BytesMut,
@@ -43,7 +44,8 @@ pub struct Watched {
 }
 
 impl Watched {
-    pub fn new(stream: BoxStream, activity: Arc<Activity>, metrics: &Metrics) -> Self {
+    pub fn new(stream: BoxStream, activity: Arc<Activity>, metrics: &Metrics, of_client: Traffic) -> Self {
+        let stream = Counted { stream, traffic: of_client };
         let stream = Counted { stream, traffic: metrics.counts.clients.clone() };
         Self { stream, activity, first: BytesMut::new(), frames: None }
     }
@@ -53,18 +55,18 @@ impl Watched {
         if !self.begins_with(&[tls::FIRST_BYTE]).await? {
             return Ok(None);
         }
-        let stream = std::mem::replace(&mut self.stream.stream, Box::new(tokio::io::empty()));
+        let stream = std::mem::replace(&mut self.stream.stream.stream, Box::new(tokio::io::empty()));
         let refused = match tls {
             Some(tls) => match tls.accept(&self.first.split(), stream).await? {
                 Ok((stream, shown)) => {
-                    self.stream.stream = stream;
+                    self.stream.stream.stream = stream;
                     return Ok(Some(shown));
                 }
                 Err(stream) => stream,
             },
             None => stream,
         };
-        self.stream.stream = refused;
+        self.stream.stream.stream = refused;
         self.write_all(NO_TLS_HERE).await?;
         self.shutdown().await?;
         Err(io::Error::new(io::ErrorKind::InvalidData, "this port speaks no TLS with clients: use http://"))
@@ -75,6 +77,7 @@ impl Watched {
         let greeting = if self.begins_with(MEMBER_PREFACE).await? {
             self.first.clear();
             self.stream.traffic = metrics.peers.incoming();
+            self.stream.stream.traffic = Traffic::default();
             Greeting::Member
         } else if self.begins_with(HTTP2_PREFACE).await? {
             self.frames = Some(Frames::default());
@@ -110,8 +113,9 @@ impl Watched {
 
     /// Moves the stream to the runtime that calls this function.
     pub fn adopt(self) -> io::Result<Self> {
-        let Counted { stream, traffic } = self.stream;
-        Ok(Self { stream: Counted { stream: stream.adopt()?, traffic }, ..self })
+        let Counted { stream: Counted { stream, traffic: of_client }, traffic } = self.stream;
+        let stream = Counted { stream: stream.adopt()?, traffic: of_client };
+        Ok(Self { stream: Counted { stream, traffic }, ..self })
     }
 }
 

@@ -7,6 +7,7 @@
 //! - [`connection`] runs a connection on the right thread.
 //! - [`activity`] knows what a connection is doing, and its deadline.
 //! - [`frames`] checks the frames of HTTP/2 clients, and [`probes`] holds some of their pings back.
+//! - [`place`] keeps one client from taking all connections, and [`responses`] counts what clients get.
 //! - [`websocket`] turns WebSockets into requests.
 //!
 //! `axum::serve` would not do, because it has no timers and no limits. Ours are in [`bellwether_api::limits`].
@@ -26,9 +27,11 @@ mod frames;
 mod greeting;
 mod http2;
 mod leftover;
+mod place;
 mod probes;
 mod reply;
 mod reserve;
+mod responses;
 #[cfg(test)]
 mod tests;
 mod websocket;
@@ -38,7 +41,6 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::TryFutureExt;
@@ -53,10 +55,13 @@ use activity::{Activity, Busy};
 use bellwether_api::limits::Limits;
 use bellwether_api::terms::Life;
 use bellwether_api::{ReplyBody, RequestBody};
+use bellwether_base::clients::Exhausted;
 use bellwether_base::env::net::{Audience, BoxStream, Listener, Remote};
 use bellwether_base::env::{Security, Threads};
 use bellwether_base::metrics::Metrics;
+use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
 use connection::Arrival;
+use place::Place;
 use reserve::Reserve;
 
 /// The pause after a failed accept, which usually means that no file descriptor is free. It is long enough
@@ -100,6 +105,11 @@ pub trait Application: Send + Sync + 'static {
 
     /// Whether a request to this path is answered even beyond the limit of connections.
     fn is_for_operators(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Whether a request with this query may wait for long, although those to its path usually do not.
+    fn may_wait(&self, _query: &str) -> bool {
         false
     }
 
@@ -190,21 +200,12 @@ struct Server<A> {
     busy: Busy,
     threads: Threads,
     security: Security,
-    /// The number of open connections.
-    open: AtomicUsize,
     ending: Ending,
 }
 
 impl<A> Server<A> {
     fn set_open(&self, connections: usize) {
-        self.open.store(connections, Ordering::Relaxed);
         self.metrics.connections.set(i64::try_from(connections).unwrap_or(i64::MAX));
-    }
-
-    /// Every request checks this, so that a client on a reserve connection is served again when others have
-    /// left.
-    fn is_full(&self) -> bool {
-        self.open.load(Ordering::Relaxed) > self.limits.max_connections
     }
 }
 
@@ -219,8 +220,8 @@ pub async fn serve<A: Application>(
     security: Security,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
-    let (busy, open, ending) = (Busy::default(), AtomicUsize::new(0), Ending::default());
-    let server = Arc::new(Server { app, limits, metrics, busy, threads, security, open, ending });
+    let (busy, ending) = (Busy::default(), Ending::default());
+    let server = Arc::new(Server { app, limits, metrics, busy, threads, security, ending });
     let mut connections = Connections::default();
     let mut accepts = true;
     tokio::pin!(shutdown);
@@ -237,6 +238,7 @@ pub async fn serve<A: Application>(
                     connections.admit(stream, address, settings, &server);
                 }
                 Err(error) => {
+                    server.metrics.responses.note(NO_RESPONSE, Some(Service::Failed));
                     // This happens twenty times a second while the error lasts, but it is logged only once.
                     if std::mem::take(&mut accepts) {
                         tracing::warn!(%error, "Cannot accept a connection");
@@ -256,7 +258,8 @@ pub async fn serve<A: Application>(
 struct Connections {
     tasks: JoinSet<()>,
     reserve: Reserve,
-    warned_at: Option<Instant>,
+    /// For each kind of [`Exhausted`].
+    warned_at: [Option<Instant>; 2],
 }
 
 impl Connections {
@@ -269,23 +272,43 @@ impl Connections {
         server: &Arc<Server<A>>,
     ) {
         let Limits { max_connections, reserved_connections, .. } = server.limits;
-        let full = self.tasks.len() >= max_connections;
-        if full && self.warned_at.is_none_or(|at| at.elapsed() >= FULL_WARNING_INTERVAL) {
-            self.warned_at = Some(Instant::now());
-            tracing::warn!(%address, "Refusing new clients: all {max_connections} connections are in use");
+        let place = Place::new(server.metrics.clients.usage_of(address.ip()), max_connections);
+        let refusal = place.take().err();
+        if let Some(refusal) = refusal {
+            self.warn(refusal, address, max_connections);
+            if !self.reserve.make_room(reserved_connections) {
+                server.metrics.refuse("connections");
+                server.metrics.responses.note(NO_RESPONSE, Some(Service::Failed));
+                return;
+            }
         }
-        if full && !self.reserve.make_room(reserved_connections) {
-            server.metrics.refuse("connections");
-            return;
-        }
+
         let activity = Activity::new(server.busy.clone(), &server.ending.draining);
-        let arrival = Arrival { stream, address, settings, accepted_on: Handle::current().id(), full };
+        let arrival =
+            Arrival { stream, address, settings, accepted_on: Handle::current().id(), place: place.clone() };
         let running = connection::run(arrival, server.clone(), activity.clone());
         let task = self.tasks.spawn_on(running, &server.threads.next_serving());
-        if full {
-            self.reserve.add(activity, task);
+        if refusal.is_some() {
+            self.reserve.add(activity, place, task);
         }
         server.set_open(self.tasks.len());
+    }
+
+    fn warn(&mut self, refusal: Exhausted, address: SocketAddr, limit: usize) {
+        let warned_at = &mut self.warned_at[refusal as usize];
+        if warned_at.is_some_and(|at| at.elapsed() < FULL_WARNING_INTERVAL) {
+            return;
+        }
+        *warned_at = Some(Instant::now());
+        match refusal {
+            Exhausted::Node => {
+                tracing::warn!(%address, "Refusing new clients: all {limit} connections are in use")
+            }
+            Exhausted::Client => tracing::warn!(
+                "Refusing new connections from {}: it has its share of the {limit} connections",
+                address.ip().to_canonical()
+            ),
+        }
     }
 }
 

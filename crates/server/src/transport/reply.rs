@@ -8,11 +8,13 @@ use hyper::body::{Frame, SizeHint};
 
 use super::activity::Guard;
 use bellwether_api::ReplyBody;
+use bellwether_base::clients::Held;
 
 /// A reply's body. The request counts as current until this body is dropped.
 pub struct Tracked {
     body: ReplyBody,
     guard: Guard,
+    _share: Option<Held>,
 }
 
 impl Tracked {
@@ -20,7 +22,11 @@ impl Tracked {
         if matches!(body, ReplyBody::Transfer(_)) {
             guard.become_transfer();
         }
-        Self { body, guard }
+        Self { body, guard, _share: None }
+    }
+
+    pub fn holding(self, share: Option<Held>) -> Self {
+        Self { _share: share, ..self }
     }
 }
 

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use tokio::task::AbortHandle;
 
 use super::activity::Activity;
+use super::place::Place;
 
 /// The connections in the reserve, oldest first.
 #[derive(Default)]
-pub struct Reserve(VecDeque<(Arc<Activity>, AbortHandle)>);
+pub struct Reserve(VecDeque<(Arc<Activity>, Arc<Place>, AbortHandle)>);
 
 impl Reserve {
     /// Returns whether one more connection may come, with `places` in all. This may close another connection.
@@ -21,17 +22,17 @@ impl Reserve {
         if self.0.len() < places {
             return true;
         }
-        self.0.retain(|(_, task)| !task.is_finished());
+        self.0.retain(|(_, place, task)| !task.is_finished() && !place.is_taken());
         if self.0.len() < places {
             return true;
         }
-        let stranger = self.0.iter().position(|(activity, _)| !activity.is_member());
-        let Some((_, task)) = stranger.and_then(|place| self.0.remove(place)) else { return false };
+        let stranger = self.0.iter().position(|(activity, ..)| !activity.is_member());
+        let Some((.., task)) = stranger.and_then(|place| self.0.remove(place)) else { return false };
         task.abort();
         true
     }
 
-    pub fn add(&mut self, activity: Arc<Activity>, task: AbortHandle) {
-        self.0.push_back((activity, task));
+    pub fn add(&mut self, activity: Arc<Activity>, place: Arc<Place>, task: AbortHandle) {
+        self.0.push_back((activity, place, task));
     }
 }

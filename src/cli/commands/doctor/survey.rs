@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bellwether_base::env::tls::ConnectFault;
 use bellwether_client::{Client, Error};
 use bellwether_doctor::{Facts, Survey, Unanswered, diagnose};
 use futures::StreamExt;
@@ -40,7 +41,7 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
                 // An endpoint that tells its status may be late only because it waits for another member.
                 let is_only_late = status.is_ok() && matches!(error, Error::Unreachable { .. });
                 if are_named && !is_only_late {
-                    survey.unusable.push(Unanswered { url: url.clone(), why: reason(&error) });
+                    survey.unusable.push(unanswered(url.clone(), &error));
                 }
                 note_failure(&mut survey, &mut refusal, url, error);
             }
@@ -87,19 +88,20 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
 
 /// The client's own failure to reach a URL replaces that of a node.
 fn note_failure(survey: &mut Survey, refusal: &mut Option<Error>, url: String, error: Error) {
-    let why = reason(&error);
+    let failure = unanswered(url, &error);
     if !matches!(error, Error::Unreachable { .. }) {
         refusal.get_or_insert(error);
     }
-    survey.unanswered.retain(|other| other.url != url);
-    survey.unanswered.push(Unanswered { url, why });
+    survey.unanswered.retain(|other| other.url != failure.url);
+    survey.unanswered.push(failure);
 }
 
-fn reason(error: &Error) -> String {
-    match error {
+fn unanswered(url: String, error: &Error) -> Unanswered {
+    let why = match error {
         Error::Unreachable { why } => why.clone(),
         error => error.to_string(),
-    }
+    };
+    Unanswered { url, has_expired: ConnectFault::named_in(&why) == Some(ConnectFault::Expired), why }
 }
 
 /// The facts that one node has sent, and the names and URLs of the members that it knows.
@@ -116,7 +118,8 @@ async fn ask_endpoints(client: &Client) -> Vec<(String, Answer)> {
 
     let mut deadline = Instant::now() + GATHER_PATIENCE;
     while let Ok(Some((place, answer))) = timeout_at(deadline, asking.next()).await {
-        if answer.is_ok() {
+        // A node that has lost its disk answers at once, but knows nobody. The others need longer without a quorum.
+        if answer.as_ref().is_ok_and(|(_, members)| !members.is_empty()) {
             deadline = deadline.min(Instant::now() + GRACE);
         }
         answers[place].1 = answer;
@@ -161,9 +164,12 @@ async fn get<T: DeserializeOwned>(client: &Client, url: &str, path: &str) -> Res
         (200, text) => serde_json::from_str(&text)
             .map_err(|error| Error::Server { status: 200, message: format!("unreadable facts: {error}") }),
         (404 | 405, _) => Ok(None),
-        (400, text) if text.contains("unknown parameter") => Ok(None),
         (status, text) => {
             let refusal: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            // Our requests are valid, unless the node does not know one of their parameters yet.
+            if refusal["code"] == "invalid" {
+                return Ok(None);
+            }
             let message = ["hint", "error"].iter().find_map(|field| refusal[field].as_str());
             let message = message.unwrap_or("the node refused to answer").to_owned();
             Err(match status {

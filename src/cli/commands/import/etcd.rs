@@ -230,10 +230,12 @@ impl Copying {
         let request = LeaseGrantRequest { id, ttl };
         let granted: Result<LeaseGrantResponse, _> = self.to.call(GRANT, &request).await;
         // An earlier import may have copied it.
-        if let Err(failure) = granted
-            && !failure.to_string().contains("lease already exists")
-        {
-            return Err(failure);
+        if let Err(failure) = granted {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            let copy: Result<LeaseTimeToLiveResponse, _> = self.to.call(TIME_TO_LIVE, &request).await;
+            if !copy.is_ok_and(|copy| copy.ttl >= 0) {
+                return Err(failure);
+            }
         }
         let ttl = Duration::from_secs(ttl.cast_unsigned());
         self.leases.insert(id, CopiedLease { ttl, renewed: Instant::now() });

@@ -36,6 +36,11 @@ pub const KNOWN: &[Known] = &[
         rewrites: &[all("--user card:x")],
     },
     Known {
+        what: "A node without a leader accepts a login, by the users that it knows.",
+        why: "Operators need to log in during an outage. etcd refuses.",
+        rewrites: &[],
+    },
+    Known {
         what: "If a client has not logged in, it gets this error first, whatever else is wrong with its \
                request.",
         why: "Each request begins with the check of its login. etcd may report another error, and answers a \

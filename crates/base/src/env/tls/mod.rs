@@ -29,7 +29,7 @@ use super::Workers;
 use super::from_files::FromFiles;
 use super::net::{BoxStream, Stream};
 use crate::metrics::Metrics;
-pub use bellwether_x509::advice_for;
+pub use bellwether_x509::ConnectFault;
 pub use certificate::Certificate;
 pub use config::{Certificates, TlsConfig, TlsVersion};
 use setup::Setup;
@@ -120,6 +120,7 @@ impl Tls {
     }
 
     /// The name of each file, and the time at which its first certificate expires, in seconds since 1970.
+    #[deprecated(note = "use `validities`")]
     pub fn certificate_ends(&self) -> Vec<(String, i64)> {
         self.validities().into_iter().map(|(file, validity)| (file, validity.not_after)).collect()
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_x509::{DECRYPT_THE_KEY, NAME_THE_HOSTS, Verifier, advice_for, names_hosts};
+use bellwether_x509::{ConnectFault, DECRYPT_THE_KEY, NAME_THE_HOSTS, Verifier, names_hosts};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
@@ -156,10 +156,9 @@ impl SideFiles {
     /// Why members that trust the same CAs as this one will refuse its certificate, if that is how it was made.
     fn refusal_by_members(&self, file: &Path) -> Option<String> {
         let (verifier, (own, between)) = (self.verifier.as_ref()?, self.chain.split_first()?);
-        let refusal =
-            verifier.verify_client_cert(own, between, UnixTime::now()).err().map(|it| it.to_string());
-        let warning = refusal.and_then(|why| {
-            Some(format!("the other members will refuse {} ({why}): {}", file.display(), advice_for(&why)?))
+        let warning = verifier.verify_client_cert(own, between, UnixTime::now()).err().and_then(|why| {
+            let advice = ConnectFault::of(&why)?.advice()?;
+            Some(format!("the other members will refuse {} ({why}): {advice}", file.display()))
         });
         warning.or_else(|| self.lack_of_hosts(file))
     }

@@ -44,8 +44,12 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         let since = found.next;
         // Other long pages may go on while this client waits.
         drop(found);
-        let since = watch::quiet_until(session, range.clone(), since, wait).await?;
-        found = read(request, &range, since).await?;
+        let waited = watch::wait_for_change(session, range.clone(), since, wait).await?;
+        found = match waited.is_stopping && waited.quiet_until > since {
+            // After a refusal, the client would ask the next node for history that it may have compacted.
+            true => Found { page: request.page(), next: waited.quiet_until, more: false },
+            false => read(request, &range, waited.quiet_until).await?,
+        };
     }
 
     let Found { page, next, more } = found;

@@ -15,6 +15,8 @@ use bellwether_node::session::ops::{Pace, RangeQuery};
 
 /// Limit of parts in a reply. People do not read more, and the reply would grow with the number of keys.
 const MAX_PARTS: usize = 10_000;
+/// The usual size of the six varints with which a row of the store begins.
+const ROW_HEAD_BYTES: u64 = 8;
 
 #[derive(Clone, Copy, Default)]
 struct Usage {
@@ -37,6 +39,17 @@ pub struct UsageReply {
     bytes: u64,
     /// The parts, with the largest first.
     parts: Vec<UsagePart>,
+    /// Only without a prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryUsage>,
+}
+
+/// The replaced values and deletions that a compaction would free.
+#[derive(Serialize, JsonSchema)]
+pub struct HistoryUsage {
+    versions: u64,
+    /// An estimate: the size of the store without that of the current keys.
+    bytes: u64,
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
@@ -71,7 +84,12 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     };
     let mut parts: Vec<UsagePart> = found.into_iter().map(part).collect();
     parts.sort_by_key(|part| std::cmp::Reverse(part.bytes));
-    let body = UsageReply { revision: read.revision(), keys: all.keys, bytes: all.bytes, parts };
+    let history = prefix.is_empty().then(|| {
+        let versions = request.session.old_versions();
+        let rest = request.session.stats().row_bytes.saturating_sub(all.bytes + all.keys * ROW_HEAD_BYTES);
+        HistoryUsage { versions, bytes: if versions == 0 { 0 } else { rest } }
+    });
+    let body = UsageReply { revision: read.revision(), keys: all.keys, bytes: all.bytes, parts, history };
     Ok(request.reply(&body))
 }
 

@@ -83,49 +83,52 @@ async fn has_reached(request: &Request<'_>, seen: Revision) -> Result<bool, ApiE
     Err(ApiError::from(Error::Compacted { asked: seen, oldest: newest + 1 }).with_hint(hint))
 }
 
-/// Waits for a change of these keys after the revision, at most for `wait`. Returns the newest revision up to which
-/// there is none, because the history before it may have been compacted meanwhile.
-pub async fn quiet_until(
+/// The end of a wait for changes.
+pub struct Waited {
+    /// The keys have no change up to this revision, so a compaction of the history before it does no harm.
+    pub quiet_until: Revision,
+    /// This node has ended the wait because it stops, so it will refuse another read.
+    pub is_stopping: bool,
+}
+
+/// Waits for a change of these keys after the revision, at most for `wait`.
+pub async fn wait_for_change(
     session: &Session,
     range: KeyRange,
     after: Revision,
     wait: Duration,
-) -> Result<Revision, ApiError> {
+) -> Result<Waited, ApiError> {
     let timeout = session.config().request_timeout;
     let mut watches = session.watch(timeout).await?;
     watches.create(session, spec(range, Some(after)))?.map_err(refused)?;
 
-    let (mut quiet, mut compacted, mut is_over) = (after, watches.compactions(), false);
+    // The feed may be a moment behind the store, so a progress report ends the wait.
     let mut deadline = Instant::now() + wait;
-    loop {
-        let told = tokio::select! { biased;
-            told = watches.next() => told,
-            // This node may stop before the wait is over, and can then no longer tell.
-            Ok(()) = compacted.changed() => {
+    let mut is_over = false;
+    let told = loop {
+        match tokio::time::timeout_at(deadline, watches.next()).await {
+            Ok(told) => break Some(told),
+            Err(_) if is_over || watches.revision() <= after => break None,
+            Err(_) => {
+                is_over = true;
+                deadline = Instant::now() + timeout;
                 watches.ask_progress();
-                continue;
             }
-            () = tokio::time::sleep_until(deadline) => {
-                if is_over || watches.revision() <= quiet {
-                    return Ok(quiet);
-                }
-                (is_over, deadline) = (true, Instant::now() + timeout);
-                watches.ask_progress();
-                continue;
-            }
-        };
-        match told {
-            Ok(WatchEvent::Delivery(Delivery::Progress { revision, .. })) => quiet = quiet.max(revision),
-            Ok(WatchEvent::Delivery(Delivery::Events { events, .. })) => {
-                return Ok(events.into_iter().next().map_or(quiet, |first| change_of(first).revision() - 1));
-            }
-            // The client learns the reason from the next read.
-            _ => return Ok(quiet),
         }
-        if is_over {
-            return Ok(quiet);
+    };
+
+    let is_stopping = matches!(told, Some(Err(Ended::Stopping)));
+    let quiet_until = match told {
+        Some(Ok(WatchEvent::Delivery(Delivery::Events { events, .. }))) => {
+            events.into_iter().next().map(|first| change_of(first).revision() - 1)
         }
-    }
+        None | Some(Ok(WatchEvent::Delivery(Delivery::Progress { .. })) | Err(Ended::Stopping)) => {
+            watches.given_upto()
+        }
+        // The client learns the reason from the next read.
+        Some(_) => None,
+    };
+    Ok(Waited { quiet_until: quiet_until.map_or(after, |revision| revision.max(after)), is_stopping })
 }
 
 /// The revision after which the stream begins. Browsers send the header when they come back.
@@ -173,6 +176,8 @@ struct Watching {
     began_after: Revision,
     /// The client has been given all changes up to this revision.
     seen: Revision,
+    /// The stream ends although nothing is wrong with the client or with the events that it got.
+    has_sent_all: bool,
     spoke_at: Instant,
     long_reads: Arc<LongReadQueue>,
 }
@@ -224,6 +229,7 @@ impl Watching {
             ready: Vec::new(),
             began_after: seen,
             seen,
+            has_sent_all: false,
             spoke_at,
             long_reads,
         };
@@ -239,9 +245,15 @@ impl Watching {
             let mut watching = watching?;
             Some(match watching.next().await {
                 Ok(text) => (text, Some(watching)),
-                Err(error) => (sse::last(&error), None),
+                Err(error) => ([watching.last_cursor(), sse::last(&error)].concat(), None),
             })
         })
+    }
+
+    /// Another node may already have compacted the changes of other keys since the last event.
+    fn last_cursor(&self) -> Vec<u8> {
+        let given = self.watches.given_upto().filter(|_| self.has_sent_all);
+        given.filter(|given| *given > self.seen).map(sse::cursor).unwrap_or_default()
     }
 
     async fn next(&mut self) -> Result<Vec<u8>, ApiError> {
@@ -279,6 +291,7 @@ impl Watching {
 
     /// The text for a message of the node. The message may also end the stream.
     fn text_of(&mut self, told: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
+        self.has_sent_all = matches!(told, Err(Ended::Stopping));
         let delivery = match told.map_err(|why| ended(&self.session, why))? {
             WatchEvent::Delivery(delivery) => delivery,
             WatchEvent::Forbidden { why, .. } => return Err(why.into()),

@@ -18,7 +18,7 @@ use crate::{relay, reply};
 use bellwether_api::RequestBody;
 use bellwether_base::env::panics;
 use bellwether_doctor::{Facts, Member, Report, Survey, Unanswered, diagnose};
-use bellwether_node::{RelayError, Session};
+use bellwether_node::{Caller, RelayError, Session};
 
 /// The time for a member's facts. A node that is short of CPU needs a while, and has the most to tell.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ pub async fn facts(request: &Request<'_>) -> ApiResult {
 
 pub async fn gathered(request: &Request<'_>) -> ApiResult {
     let (session, probed) = (request.session, request.query.flag(PROBE));
-    let flags = flags_for(request.query.text(ENDPOINT)).map_err(ApiError::invalid)?;
+    let flags = flags_for(session, request.query.text(ENDPOINT)).map_err(ApiError::invalid)?;
     let _place = request.shared.long_calls.enter()?;
 
     // A node that has lost its disk is two members for a while, but answers only as one.
@@ -80,9 +80,11 @@ pub async fn gathered(request: &Request<'_>) -> ApiResult {
         match answer {
             Ok(facts) => survey.facts.push(facts),
             Err(RelayError::Outdated) => survey.outdated.push(member.node_id.clone()),
-            Err(error) => {
-                survey.unanswered.push(Unanswered { url: member.url.clone(), why: error.to_string() })
-            }
+            Err(error) => survey.unanswered.push(Unanswered {
+                url: member.url.clone(),
+                why: error.to_string(),
+                has_expired: false,
+            }),
         }
     }
     let report = diagnose(&survey, &flags);
@@ -109,13 +111,19 @@ async fn facts_of(session: &Session, member: &Member, probed: bool) -> Result<Fa
     serde_json::from_slice(&text).map_err(|error| RelayError::Broken(format!("unreadable facts: {error}")))
 }
 
-fn flags_for(endpoint: Option<&str>) -> Result<Vec<String>, String> {
-    match endpoint {
-        Some(url) if url.len() > MAX_ENDPOINT_BYTES => {
-            Err(format!("the endpoint has more than {MAX_ENDPOINT_BYTES} bytes"))
-        }
-        _ => Ok(endpoint.into_iter().flat_map(|url| ["--endpoint".to_owned(), url.to_owned()]).collect()),
+/// The flags with which a command reaches this endpoint as the caller.
+fn flags_for(session: &Session, endpoint: Option<&str>) -> Result<Vec<String>, String> {
+    if endpoint.is_some_and(|url| url.len() > MAX_ENDPOINT_BYTES) {
+        return Err(format!("the endpoint has more than {MAX_ENDPOINT_BYTES} bytes"));
     }
+    let mut flags = Vec::new();
+    if let Some(url) = endpoint {
+        flags.extend(["--endpoint".to_owned(), url.to_owned()]);
+    }
+    if let Caller::User { name, .. } = session.caller() {
+        flags.extend(["--user".to_owned(), name.to_string()]);
+    }
+    Ok(flags)
 }
 
 pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
@@ -124,7 +132,7 @@ pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResu
         ApiError::invalid(why).with_hint(r#"send the replies of GET /v1/facts as {"facts":[...]}"#)
     })?;
 
-    let flags = flags_for(endpoint.as_deref()).map_err(ApiError::invalid)?;
+    let flags = flags_for(request.session, endpoint.as_deref()).map_err(ApiError::invalid)?;
 
     // Like a parser, the rules share no state, and compute with whatever numbers the client has sent.
     Ok(reply::json(StatusCode::OK, &panics::parse(|| diagnose(&survey, &flags))?))

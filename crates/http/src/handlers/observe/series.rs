@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::request::Request;
-use bellwether_node::session::{POINT_SPAN, Point};
+use bellwether_node::session::{ClusterEvent, POINT_SPAN, Point};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -15,9 +15,11 @@ pub struct SeriesReply {
     step_seconds: u64,
     /// The oldest comes first. A restart clears them.
     points: Vec<Point>,
+    /// The last 100 that this node has seen since its start, the oldest first.
+    events: Vec<ClusterEvent>,
 }
 
 pub fn get(request: &Request<'_>) -> ApiResult {
-    let points = request.session.series()?;
-    Ok(reply::json(StatusCode::OK, &SeriesReply { step_seconds: POINT_SPAN.as_secs(), points }))
+    let (points, events) = (request.session.series()?, request.session.cluster_events()?);
+    Ok(reply::json(StatusCode::OK, &SeriesReply { step_seconds: POINT_SPAN.as_secs(), points, events }))
 }

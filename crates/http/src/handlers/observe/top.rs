@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::reply::error::ApiResult;
 use crate::request::Request;
-use bellwether_node::session::{Busiest, Load, SlowRequest};
+use bellwether_node::session::{Busiest, ClientUsage, Load, SlowRequest};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -38,6 +38,8 @@ pub struct TopReply {
     total: TopLoad,
     clients: Vec<TopClient>,
     prefixes: Vec<TopPrefix>,
+    /// The addresses that hold the most connections, watches and leases.
+    usage: Vec<ClientUsage>,
     /// The last 20 requests of the slow-request log, the newest first.
     slow: Vec<SlowRequest>,
 }
@@ -62,6 +64,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         total: total.into(),
         clients,
         prefixes,
+        usage: request.session.client_usage()?,
         slow,
     };
     Ok(request.reply(&body))

@@ -11,13 +11,14 @@ use parking_lot::Mutex;
 use crate::config::Config;
 use crate::membership::arbiter::Report;
 use crate::membership::guard::evidence;
+use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::env::{Disk, Net, World};
 use bellwether_base::proto::log::{EtcdData, Membership};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::proto::peer::Run;
 use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName};
 use bellwether_raft::Consensus;
-use bellwether_raft::network::connection::{Client, dial, root_cause};
+use bellwether_raft::network::connection::{Client, dial};
 use bellwether_raft::network::refusal_kind;
 use bellwether_raft::timing::Timing;
 use bellwether_raft::types::{decode_member, encode_member};
@@ -178,11 +179,11 @@ impl LocalNode {
         let dialling = self.dial(url);
         let asked = url.to_owned();
         let call = async move {
-            let mut client = dialling.await.map_err(|error| Some(root_cause(&error).to_string()))?;
+            let mut client = dialling.await.map_err(|error| Some(ConnectFault::describe(&error)))?;
             let reply = client.hello(request).await;
             let reply = reply.map_err(|status| match refusal_kind(&status) {
                 Some(_) => None,
-                None => Some(root_cause(&status).to_string()),
+                None => Some(ConnectFault::describe(&status)),
             })?;
             decode(&asked, reply.into_inner()).map_err(|error| Some(error.to_string()))
         };

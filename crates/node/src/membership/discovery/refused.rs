@@ -13,6 +13,8 @@ use bellwether_raft::network::connection::authority;
 
 use crate::membership::bootstrap::decide::NoAnswer;
 use crate::membership::discovery::hello::{Hello, LocalNode};
+use bellwether_base::env::secret::{NO_SECRET, OTHER_SECRET};
+use bellwether_base::env::tls::ConnectFault;
 
 /// The beginning of a reply that is read: its head, and the version of a node.
 const REPLY_BYTES: u64 = 2048;
@@ -58,16 +60,16 @@ fn reason(uses_tls: bool, heard: &str, error: &str) -> String {
         let answer = heard.lines().next().unwrap_or_default();
         return format!("is another program, not a Bellwether node (it answers {answer:?}): check this URL");
     }
-    let is_about_certificates = error.contains("certificate") || error.contains("alert");
+    let fault = ConnectFault::named_in(error);
+    let is_about_secrets = [OTHER_SECRET, NO_SECRET].iter().any(|refusal| error.contains(refusal));
     match (uses_tls, speaks_tls) {
         // The secrets are compared after the TLS handshake.
-        (true, _) | (false, false) if error.contains("CLUSTER_SECRET_FILE") => {
+        (true, _) | (false, false) if is_about_secrets => {
             format!("refuses this node: {error}")
         }
-        (true, _) if is_about_certificates => format!(
+        (true, _) if fault.is_some_and(ConnectFault::is_about_certificates) => format!(
             "and this node do not accept each other's certificates ({error}): {}",
-            bellwether_base::env::tls::advice_for(error)
-                .unwrap_or("use certificates of the same CA on every node")
+            fault.and_then(ConnectFault::advice).unwrap_or("use certificates of the same CA on every node")
         ),
         (true, false) => {
             "does not use TLS, and this node does: set BELLWETHER_CERT_FILE on every node, or on none"
@@ -90,8 +92,8 @@ mod tests {
     fn the_reason_follows_from_both_answers() {
         const TLS: &str = "HTTP/1.1 400 Bad Request\r\n\r\n{\"error\":\"This port speaks TLS\"}";
         const PLAIN: &str = "HTTP/1.1 200 OK\r\n\r\n{\"etcdserver\":\"3.6.0\",\"bellwether\":\"0.2.0\"}";
-        let secret = "the other node has a different cluster secret: CLUSTER_SECRET_FILE must be the same";
-        let unknown_ca = "invalid peer certificate: UnknownIssuer";
+        let secret = OTHER_SECRET;
+        let unknown_ca = "its certificate is not trusted (invalid peer certificate: UnknownIssuer)";
         for (uses_tls, heard, error, says) in [
             (false, PLAIN, secret, "different cluster secret"),
             (true, TLS, secret, "different cluster secret"),

@@ -1,0 +1,105 @@
+//! Decides what each response to a client says about the node, whichever layer has made it.
+//!
+//! The rule knows no causes, so it also covers faults that nobody has foreseen: a status of 429 or 5xx, or no response
+//! within a second, is a failure unless the client has asked for it. For example, a follower's 503 for a write that it
+//! must not forward is marked [`ByDesign`], but the same status because of a limit is not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, Request, Response, StatusCode};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use bellwether_api::ByDesign;
+use bellwether_api::credentials::Head;
+use bellwether_base::metrics::Metrics;
+use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
+use bellwether_node::session::FAIR_TIMEOUT;
+
+/// A client that hangs up earlier may just have lost interest.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+
+/// A client's request without a response yet. If it is dropped, the client has given up.
+pub struct Unanswered {
+    /// `None` once the request is counted.
+    metrics: Option<Arc<Metrics>>,
+    began: Instant,
+    has_token: bool,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The client expects a quick response.
+    Work,
+    /// The request may wait for as long as the client likes.
+    Wait,
+    /// A health check reports on the node by its status, and is not work that the node has failed to do.
+    Check,
+}
+
+impl Unanswered {
+    pub fn new<B>(metrics: Arc<Metrics>, request: &Request<B>, purpose: Purpose) -> Self {
+        let has_token = Head { headers: request.headers(), remote: None }.token().is_some();
+        Self { metrics: Some(metrics), began: Instant::now(), has_token, purpose }
+    }
+
+    pub fn answer<B>(mut self, response: &Response<B>) {
+        let code = grpc_code(response.headers());
+        let status = code.map_or(response.status(), status_of);
+        let service = match status {
+            _ if self.purpose == Purpose::Check => None,
+            // Any client can send no credentials or a wrong password, but a token was valid once.
+            StatusCode::UNAUTHORIZED => self.has_token.then_some(Service::Rejected),
+            StatusCode::NOT_IMPLEMENTED => None,
+            _ if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+                Some(Service::Served)
+            }
+            _ if response.extensions().get::<ByDesign>().is_some() => None,
+            // This deadline is the client's own.
+            _ if code == Some(Code::DeadlineExceeded) => self.failure_after(FAIR_TIMEOUT),
+            StatusCode::GATEWAY_TIMEOUT if self.purpose == Purpose::Wait => None,
+            _ => Some(Service::Failed),
+        };
+        self.count(status.as_u16(), service);
+    }
+
+    fn failure_after(&self, time: Duration) -> Option<Service> {
+        (self.purpose == Purpose::Work && self.began.elapsed() >= time).then_some(Service::Failed)
+    }
+
+    fn count(&mut self, status: u16, service: Option<Service>) {
+        if let Some(metrics) = self.metrics.take() {
+            metrics.responses.note(status, service);
+        }
+    }
+}
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if self.metrics.is_some() {
+            self.count(NO_RESPONSE, self.failure_after(ABANDONED_AFTER));
+        }
+    }
+}
+
+/// Only the response to a refused call has its code in the headers.
+fn grpc_code(headers: &HeaderMap) -> Option<Code> {
+    headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
+}
+
+fn status_of(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        // The lock and election services report a lost race as `Unknown`.
+        _ => StatusCode::BAD_REQUEST,
+    }
+}

@@ -1,0 +1,58 @@
+//! A history that fills the quota: the node compacts it early, or else the operator's commands lead to it.
+
+use serde_json::json;
+
+use crate::support::{Cluster, PATIENCE, PATIENT, Request, bellwether, done, eventually, told};
+
+const QUOTA: (&str, &str) = ("QUOTA_BACKEND_BYTES", "10MB");
+
+fn large_put() -> Request {
+    Request::put("/key/state", json!("x".repeat(500_000)).to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_default_one_key_can_be_rewritten_far_beyond_the_quota() {
+    let node = Cluster::started(1, &[PATIENT, QUOTA]).await;
+    for _ in 0..40 {
+        // This writer fills the quota faster than the node looks at it.
+        node.ask_until(0, large_put(), 200).await;
+    }
+    assert_eq!(node.log(0).matches("Compacting history that is younger than an hour").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_retention_doctor_and_du_lead_to_compact() {
+    let node = Cluster::started(1, &[PATIENT, QUOTA, ("HISTORY_AGE_MS", "1h")]).await;
+    let url = node.url(0);
+    let run = |words: &[&str]| bellwether(&[words, &["--endpoint", &url]].concat());
+    for _ in 0..18 {
+        node.ask(0, large_put()).await.expect(200);
+    }
+
+    let compact = format!("`bellwether compact --endpoint {url}`");
+    let report = told(&run(&["doctor"]));
+    assert!(report.contains("a history of 17 old versions") && report.contains(&compact), "{report}");
+    let usage = told(&run(&["du"]));
+    assert!(
+        usage.contains("about 8.5 MB in 17 old versions, which is 94%") && usage.contains(&compact),
+        "{usage}"
+    );
+
+    assert_eq!(run(&["compact"]).status.code(), Some(2), "nobody has agreed");
+    assert_eq!(
+        run(&["compact", "--yes", "--at=999"]).status.code(),
+        Some(2),
+        "that revision is in the future"
+    );
+    assert!(done(&["compact", "--yes", "--at=1 hour ago", "--endpoint", &url]).contains("already gone"));
+    node.get(0, "/key/state?revision=2").await.expect(200);
+
+    assert!(done(&["compact", "--yes", "--endpoint", &url]).contains("before revision 19 is deleted"));
+    assert!(done(&["compact", "--yes", "--endpoint", &url]).contains("already gone"));
+    node.get(0, "/key/state?revision=2").await.expect(410);
+    eventually(PATIENCE, || async {
+        let usage = told(&run(&["du"]));
+        if usage.contains("history") { Err(usage) } else { Ok(()) }
+    })
+    .await;
+}
