@@ -2,9 +2,9 @@
 // The address's #hash names the screen, which reads the rest of it itself: #keys/user%2Falice.
 
 import { anyMember, contactProblem, isLab, isReached, members, on, start } from "./shared/cluster.js";
-import { setText } from "./shared/dom.js";
+import { setAttribute, setText, visible } from "./shared/dom.js";
 import { originStatus } from "./shared/feed.js";
-import { health, watchHealth } from "./shared/health.js";
+import { clusterName, health, VERDICTS, watchHealth } from "./shared/health.js";
 import { ask, logIn, logOut, user } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
@@ -15,6 +15,7 @@ import { makeOverviewScreen } from "./overview/overview.js";
 import { makeRing } from "./cluster/ring.js";
 import { findRecording, isReplay, play } from "./replay/replay.js";
 import { learnRights } from "./shared/rights.js";
+import { isPaused } from "./shared/tabs.js";
 import { judge } from "./cluster/verdict.js";
 
 /** Members report up to ten times a second each; the eye needs no more than this. */
@@ -60,7 +61,8 @@ function draw() {
   drawing = null;
   if (!document.hidden) shown?.update();
   announce();
-  showContact();
+  showVerdict();
+  showBanner();
   showUser();
 }
 
@@ -80,12 +82,27 @@ function announce() {
   setText(document.getElementById("announcer"), showsPicture ? leadership.title : headline);
 }
 
-/** The other screens say in their headings that the page hears no member. */
-function showContact() {
-  const banner = document.getElementById("no-contact");
-  const problem = originStatus() !== null && [screens.keys, screens.operate].includes(shown) && contactProblem();
-  banner.hidden = !problem;
-  if (problem) setText(banner, `${problem.title}. ${problem.detail}`);
+function showVerdict() {
+  const [link, { verdict, headline }] = [document.getElementById("verdict"), health()];
+  link.hidden = isReplay();
+  setAttribute(link, "class", verdict);
+  setAttribute(link, "title", headline);
+  setText(link.firstElementChild, visible(clusterName() ?? ""));
+  setText(link.lastElementChild, VERDICTS[verdict] ?? verdict);
+}
+
+/** Keys and Operate would look normal during an outage. The other screens have it in their headings. */
+function showBanner() {
+  const banner = document.getElementById("banner");
+  const problem = (originStatus() !== null || isPaused()) && contactProblem();
+  const { verdict, headline } = health();
+  const texts = { degraded: headline, unavailable: `${headline} What you see may be out of date.` };
+  const text = problem ? `${problem.title}. ${problem.detail}` : texts[verdict];
+
+  banner.hidden = !text || ![screens.keys, screens.operate].includes(shown);
+  setAttribute(banner, "class", verdict);
+  setText(banner.firstElementChild, text ?? "");
+  banner.lastElementChild.hidden = Boolean(problem);
 }
 
 function showUser() {

@@ -147,7 +147,7 @@ def test_a_broken_tunnel_is_no_dead_cluster(page, plain, forward):
     expect(page.get_by_role("heading", level=1)).to_have_text(f"{port.host} does not answer")
     expect(page.locator(".member-rows td.long")).to_have_text(["unknown"] * 3)
     open_screen(page, "Operate")
-    expect(page.locator("#no-contact")).to_contain_text("only address")
+    expect(page.locator("#banner")).to_contain_text("only address")
     expect(page.get_by_role("button", name="Remove…")).to_have_count(0)
 
     port.is_broken = False

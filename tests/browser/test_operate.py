@@ -100,7 +100,7 @@ def test_room_is_added_up_by_prefix(page, cluster):
     cluster.put("app/db/url", "x" * 2000)
     cluster.put("app/name", "shop")
     press(page, "Calculate")
-    expect(page.locator(".share", has_text="app/")).to_contain_text("2.0 kB, 2 keys")
+    expect(page.locator(".share", has_text="app/")).to_contain_text("2.0 KB, 2 keys")
     press(page, "app/")
     expect(page.locator(".share", has_text="app/db/")).to_contain_text("1 key")
 

@@ -18,7 +18,7 @@ def seven(tmp_path):
 
 
 def see_the_first_screen(page):
-    for part in [".health", ".capacity", ".member-rows", ".last-hour"]:
+    for part in [".health", ".capacity", ".member-rows"]:
         expect(page.locator(part)).to_be_in_viewport(ratio=1)
 
 
@@ -28,7 +28,7 @@ def test_seven_members_and_a_finding_fit_on_a_laptop(page, seven, tmp_path):
     page.goto(seven.url)
     expect(page.locator(".member-rows td.long")).to_have_text(["ready"] * 7)
     expect(page).to_have_title("The cluster is healthy · Bellwether")
-    expect(page.locator(".capacity b")).to_have_text(["0", *[re.compile(r"^\d.* (bytes|.B)$")] * 3, "3"])
+    expect(page.locator(".capacity b")).to_have_text(["0", *[re.compile(r"^\d.* .?B$")] * 3, "3"])
     see_the_first_screen(page)
 
     seven.run("node", "kill", "node-7", "--data-dir", str(tmp_path / "data"))
@@ -74,9 +74,12 @@ def test_the_charts_show_load_from_before_the_page_was_opened(page, plain):
 
     eventually(is_recorded)
     page.goto(plain.url)
-    chart = page.locator(".time-chart", has_text="Requests per second")
+    chart = page.locator(".time-chart", has_text="Writes per second")
     expect(chart.locator(".scale span").first).not_to_have_text("1")
-    expect(chart.locator(".time-axis span")).to_have_text([re.compile(r"^\d\d:(00|15|30|45)$")] * 4)
+    expect(chart.locator(".readings span")).to_contain_text(["node-1", "node-2", "node-3"])
+    # The lines of a young cluster fill the width.
+    widths = chart.locator(".line").evaluate_all("lines => lines.map(line => line.getBBox().x)")
+    assert min(widths) < 900
 
 
 def test_a_lock_shows_the_process_that_holds_it_and_its_age(page, plain):

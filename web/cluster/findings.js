@@ -1,6 +1,7 @@
 // The findings of `bellwether doctor`: the worst one in a few lines, which open to all of them with their advice.
 
 import { on } from "../shared/cluster.js";
+import { makeCommand } from "../shared/command.js";
 import { el, reconcile, setAttribute, setText } from "../shared/dom.js";
 import { health, SEVERITIES } from "../shared/health.js";
 
@@ -24,8 +25,8 @@ export function makeFindings() {
   return { element, update };
 }
 
-/** Each finding with its evidence, its advice and its command. */
-export function makeFindingList() {
+/** Each finding with its evidence, its advice and its command. `openMember(name)` shows one of its nodes. */
+export function makeFindingList(openMember = null) {
   const element = el("ul", { class: "finding-list" });
   const show = (findings) =>
     reconcile(
@@ -33,10 +34,13 @@ export function makeFindingList() {
       findings,
       // Titles contain figures that change, and a new element would lose the user's selection.
       (finding, index) => `${index}\n${finding.cause}`,
-      () => el("li", {}, el("b"), el("p"), el("code")),
-      ({ children }, finding) => {
-        const texts = [heading(finding), `${finding.evidence} ${finding.advice}`, finding.command];
-        texts.forEach((text, index) => setText(children[index], text));
+      () => el("li", {}, el("b"), el("span", { class: "nodes" }), el("p"), makeCommand()),
+      ({ children: [title, nodes, text, command] }, finding) => {
+        setText(title, heading(finding));
+        setText(text, `${finding.evidence} ${finding.advice}`);
+        setText(command.firstChild, finding.command);
+        const makeLink = (name) => el("button", { type: "button", class: "link", onclick: () => openMember(name) }, name);
+        reconcile(nodes, openMember ? finding.nodes : [], String, makeLink);
       },
     );
   return { element, show };

@@ -55,20 +55,30 @@ async function fetchFolders(node, prefix, start) {
   return { rows, next, count: total, revision };
 }
 
+/** The folder below the prefix that has this key, or null. A key that is not UTF-8 may still be in a folder that is. */
+function folderBelow(prefix, { key, keyEncoding }) {
+  if (!keyEncoding) return key.slice(0, key.indexOf("/", prefix.length) + 1) || null;
+  const encoded = Uint8Array.from(atob(key), (c) => c.charCodeAt(0));
+  const slash = encoded.indexOf("/".charCodeAt(0), new TextEncoder().encode(prefix).length);
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(encoded.subarray(0, slash + 1)) || null;
+  } catch {
+    return null;
+  }
+}
+
 /** Adds a page's keys and folders to the rows. */
 function readFolders({ keys, count, more, ...place }, prefix, rows) {
   for (let index = 0; index < keys.length; index++) {
-    const { key, keyEncoding } = keys[index];
-    const slash = keyEncoding ? -1 : key.indexOf("/", prefix.length);
-    if (slash < 0) {
+    const folder = folderBelow(prefix, keys[index]);
+    if (folder === null) {
       rows.push(keys[index]);
       continue;
     }
-    const folder = key.slice(0, slash + 1);
     if (rows.at(-1)?.folder !== folder) rows.push({ folder, count: 0 });
     const row = rows.at(-1);
     const begin = index;
-    while (keys[index + 1]?.key.startsWith(folder)) index++;
+    while (keys[index + 1] && folderBelow(prefix, keys[index + 1]) === folder) index++;
     row.count += index + 1 - begin;
     if (index === keys.length - 1 && more && folder.length <= MAX_START) {
       return { next: { start: behindFolder(folder) }, skipped: { row, left: count - begin } };
@@ -105,10 +115,12 @@ export function makeBrowser(desk, go) {
     },
     // A button that is pressed next must act on the prefix that the field shows.
     onblur: () => applyTyped(),
-    onkeydown: async ({ key, isComposing }) => {
+    onkeydown: ({ key, isComposing }) => {
       if (isComposing || !["ArrowDown", "Enter"].includes(key)) return;
-      await applyTyped();
-      if (document.activeElement === search) list.focus();
+      const enterList = () => document.activeElement === search && list.focus();
+      if (known.prefix === search.value) enterList();
+      else afterDraw = enterList;
+      applyTyped();
     },
   });
   const flat = el("input", { type: "checkbox", onchange: () => go({ isFlat: flat.checked }) });

@@ -3,6 +3,7 @@
 // that the page teaches the interface.
 
 import { anyMember, isReached, member, members, roleOf } from "../shared/cluster.js";
+import { makeCommand } from "../shared/command.js";
 import { el, millis, reconcile, setText } from "../shared/dom.js";
 import { ask, curlLine, why } from "../shared/http.js";
 
@@ -144,20 +145,6 @@ function makeReply({ asked, path, method, headers, body, reply }) {
       ` ${asked.name} · ${facts.filter(Boolean).join(" · ")}`,
     ),
     !isFine && el("p", {}, why(reply)),
-    el("div", { class: "curl" }, el("code", {}, line), copyButton(line)),
+    makeCommand(line, "Copy the curl command"),
   );
-}
-
-function copyButton(text) {
-  const copy = async () => {
-    // Browsers only let secure pages write to the clipboard; localhost counts as one.
-    const isCopied = await navigator.clipboard?.writeText(text).then(
-      () => true,
-      () => false,
-    );
-    setText(button, isCopied ? "copied" : "copy failed");
-    setTimeout(() => setText(button, "copy"), 2000);
-  };
-  const button = el("button", { type: "button", "aria-label": "Copy the curl command", onclick: copy }, "copy");
-  return button;
 }

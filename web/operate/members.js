@@ -1,23 +1,38 @@
 // The members of the cluster, and changes of the membership.
 
+import { showMember } from "../overview/details.js";
 import { actionButton, group, perform } from "../shared/action.js";
-import { absenceOf, anyMember, isReached, leader, members, roleOf } from "../shared/cluster.js";
+import { absenceOf, anyMember, isReached, leader, members, reached, roleOf } from "../shared/cluster.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
+import { downSince } from "../shared/health.js";
+
+const NO_LEADER =
+  "Without a leader, the membership cannot change. Start the missing members, or use `bellwether recover` if their " +
+  "data is lost for good.";
+
+const knowsLeader = () => reached().some(({ says }) => says.leaderId);
 
 export function makeMembers() {
   const body = el("tbody");
   const columns = ["Member", "Role", "Version", "Address", "Actions"].map((name) => el("th", { scope: "col" }, name));
+  const addition = el(
+    "div",
+    { class: "buttons for-root" },
+    actionButton("Add a member…", () => add()),
+  );
+  const outage = el("p", { class: "warning" }, NO_LEADER);
   const element = group(
     "Members",
     "Writes need a majority of the voters. Three voters tolerate the loss of one, five the loss of two.",
     scrollTable("Members", "members", el("tr", {}, columns), body),
-    el(
-      "div",
-      { class: "buttons for-root" },
-      actionButton("Add a member…", () => add()),
-    ),
+    addition,
+    outage,
   );
-  const update = () => reconcile(body, members(), ({ name }) => name, makeRow, updateRow);
+  const update = () => {
+    reconcile(body, members(), ({ name }) => name, makeRow, updateRow);
+    addition.hidden = !knowsLeader();
+    outage.hidden = knowsLeader() || reached().length === 0;
+  };
   return { element, update };
 }
 
@@ -31,7 +46,7 @@ function makeRow({ name }) {
   return el(
     "tr",
     {},
-    el("th", { scope: "row" }, name),
+    el("th", { scope: "row" }, actionButton(name, () => showMember(name), "link")),
     el("td"),
     el("td"),
     el("td", {}, el("code")),
@@ -42,14 +57,16 @@ function makeRow({ name }) {
 function updateRow(row, node) {
   const [, role, version, address, actions] = row.children;
   const [makeLeader, letVote, ...removals] = actions.firstChild.children;
-  const known = leader()?.says.members.find(({ nodeId }) => nodeId === node.name);
+  const known = (leader() ?? anyMember())?.says.members.find(({ nodeId }) => nodeId === node.name);
   const state = isReached(node) ? roleOf(node) : absenceOf(node);
-  setText(role, node.voter || state === "learner" ? state : `learner, ${state}`);
-  // Without a leader, the last known version stays.
+  const since = state === "unreachable" && downSince(node.name);
+  setText(role, [!node.voter && state !== "learner" && "learner", state, since].filter(Boolean).join(", "));
+  // While the page hears no member, the last known version stays.
   if (known) setText(version, known.version ?? "–");
   setText(address.firstChild, node.url);
   makeLeader.hidden = !node.voter || leader() === node || ["unreachable", "unknown"].includes(state);
   letVote.hidden = node.voter;
+  actions.firstChild.hidden = !knowsLeader();
   // That this page cannot hear a member is no reason to remove it, unless the leader misses it too.
   const isStateKnown = isReached(node) || (leader() !== null && absenceOf(node) === "unreachable");
   for (const button of removals) button.hidden = !isStateKnown;

@@ -32,7 +32,7 @@ export function makeOperateScreen(section) {
   section.append(
     el("div", { class: "title-row" }, el("h1", {}, "Operate"), actionButton("Refresh", load)),
     membership.element,
-    el("div", { class: "columns even" }, alarms, leases, data, space),
+    el("div", { class: "columns even" }, data, alarms, space, leases),
     users,
   );
   return { open: load, update: membership.update };
@@ -77,8 +77,8 @@ async function saveSnapshot() {
 }
 
 /** `read(load)` returns rows, or throws. */
-function makeList(read, empty) {
-  const element = el("ul", { class: "rows" });
+function makeList(read, empty, placeholder = el("li", { class: "quiet" }, "Loading…")) {
+  const element = el("ul", { class: "rows" }, placeholder);
   const load = async () => {
     const found = await read(load).catch((error) => [el("li", { class: "warning" }, error.message)]);
     element.replaceChildren(...(found.length > 0 ? found : [el("li", { class: "quiet" }, empty)]));
@@ -98,10 +98,16 @@ function makeSpace() {
   const read = async () => {
     const reply = await ask(anyMember(), `/v1/usage?${new URLSearchParams({ prefix })}`);
     if (!reply.ok) throw new Error(why(reply));
-    const { parts, bytes: total } = reply.json;
+    const { parts, bytes: current, history } = reply.json;
+    const total = current + (history?.bytes ?? 0);
     const rows = parts.slice(0, MAX_PARTS).map((part) => makeShare(part, total, prefix, look));
     if (parts.length > MAX_PARTS)
       rows.push(el("li", { class: "quiet" }, `and ${number(parts.length - MAX_PARTS)} more`));
+    if (history?.bytes > 0) {
+      const meter = el("meter", { value: history.bytes / total, "aria-label": "Share of the history" });
+      const size = `${bytes(history.bytes)}, ${plural(history.versions, "old version")}`;
+      rows.push(el("li", { class: "share" }, el("span", {}, "history"), meter, el("span", {}, size)));
+    }
     if (prefix)
       rows.unshift(
         el(
@@ -113,14 +119,14 @@ function makeSpace() {
       );
     return rows;
   };
-  const list = makeList(read, "No keys.");
+  const list = makeList(read, "No keys.", null);
   const look = (into) => {
     prefix = into;
     return list.load();
   };
   return group(
     "Space by prefix",
-    "The size of keys and their current values. The history is not counted.",
+    "The keys with their current values, and the history that a compaction would free.",
     el("div", { class: "buttons" }, actionButton("Calculate", list.load)),
     list.element,
   );
@@ -171,6 +177,8 @@ function makeLeases() {
   };
   const list = makeList(read, "No leases.");
   const explanation = "When a lease expires, its keys are deleted. Clients renew their leases to keep the keys.";
+  list.element.classList.add("leases");
+  list.element.tabIndex = 0;
   return { element: group("Leases", explanation, list.element), load: list.load };
 }
 
@@ -189,7 +197,8 @@ function makeLease({ ID, TTL, grantedTTL, keys = [] }, reload) {
     "li",
     {},
     el("code", {}, BigInt(ID).toString(16)),
-    ` ${TTL} of ${grantedTTL} s left, ${keys.length === 0 ? "no keys" : names}`,
+    ` ${TTL} of ${grantedTTL} s left, ${keys.length === 0 ? "no keys" : ""}`,
+    keys.slice(0, 5).map((key) => el("a", { href: `#keys/${encodeURIComponent(fromBase64(key))}` }, fromBase64(key))),
     keys.length > 5 && ` and ${number(keys.length - 5)} more`,
     actionButton("Revoke…", revoke, "to-write"),
   );

@@ -1,10 +1,11 @@
 // Client activity: the busiest clients, their slow requests, and the locks that they hold or wait for.
 
 import { anyMember, members, reached } from "../shared/cluster.js";
-import { duration, el, millis, number, setText, visible } from "../shared/dom.js";
+import { bytes, duration, el, millis, number, setText, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { poll, POLLED } from "../shared/poll.js";
 import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
+import { showClient, showLock, showRequest } from "./details.js";
 import { makeTable } from "./table.js";
 
 const LOOK_EVERY_MS = 5000;
@@ -20,10 +21,14 @@ const mayReadLocks = () => mayReadAll("locks/");
 export function makeActivity() {
   const clients = makePanel("Busiest clients", "No client has sent a request recently.", {
     Client: "long",
-    User: "long",
+    Users: "long",
     "Reads/s": "figure",
     "Writes/s": "figure",
     "Mean latency": "figure",
+    Connections: "figure",
+    Watches: "figure",
+    Leases: "figure",
+    "Traffic/s": "figure",
   });
   const slow = makePanel("Slow requests", "No request was slow.", {
     Request: "long",
@@ -76,6 +81,7 @@ function pollIfAllowed(panels, isAllowed, explanation, look) {
 
   const isWanted = () => {
     if (reached().length === 0) explain("Unknown, because this page hears no member.");
+    else if (!areRightsKnown()) explain("Reading your permissions…");
     return areRightsKnown() && reached().length > 0 && panels[0].element.checkVisibility();
   };
   poll(LOOK_EVERY_MS, isWanted, async () => {
@@ -94,7 +100,7 @@ function makePanel(title, empty, columns) {
   const note = el("p", { class: "quiet" });
   const element = el("section", { class: "panel" }, el("h2", {}, title), table.element, note);
   const fill = (rows, text) => {
-    table.show(rows.map((cells) => ({ cells: cells.map(visible) })));
+    table.show(rows.map(({ cells, open }) => ({ cells: cells.map(visible), open })));
     table.element.hidden = rows.length === 0;
     setText(note, text);
     note.hidden = !text;
@@ -106,27 +112,37 @@ function makePanel(title, empty, columns) {
   };
 }
 
-/** A client may use several members, each of which has counted for a different time. */
+/** A client is an address. It may use several members, each of which has counted for a different time. */
 function clientRows(tops) {
-  const shares = tops.flatMap(({ clients, seconds }) =>
-    clients.map((one) => ({ ...one, seconds: Math.max(1, seconds) })),
+  const loads = tops.flatMap(({ clients, seconds }) =>
+    clients.map(({ address, user, reads, writes, totalMs }) => {
+      const span = Math.max(1, seconds);
+      return { address, user, reads: reads / span, writes: writes / span, totalMs: totalMs / span };
+    }),
   );
-  const clients = [...Map.groupBy(shares, ({ address, user }) => `${address}\n${user}`).values()].map((parts) => {
-    const perSecond = (field) => parts.reduce((total, part) => total + part[field] / part.seconds, 0);
-    return { ...parts[0], reads: perSecond("reads"), writes: perSecond("writes"), totalMs: perSecond("totalMs") };
+  const parts = [...loads, ...tops.flatMap(({ usage = [] }) => usage)];
+  const clients = [...Map.groupBy(parts, ({ address }) => address)].map(([address, own]) => {
+    const sum = (...fields) => own.flatMap((part) => fields.map((field) => part[field] ?? 0)).reduce((a, b) => a + b);
+    const users = [...new Set(own.map(({ user }) => user).filter(Boolean))];
+    return { address, users, sum, weight: sum("reads", "writes", "connections", "watches", "leases") };
   });
+
   const rate = (value) => (value < 10 ? value.toFixed(1) : number(Math.round(value)));
   return clients
-    .filter(({ reads, writes }) => reads + writes > 0)
-    .toSorted((a, b) => b.reads + b.writes - a.reads - a.writes)
+    .toSorted((a, b) => b.weight - a.weight)
     .slice(0, MAX_ROWS)
-    .map(({ address, user, reads, writes, totalMs }) => [
-      address ?? "others",
-      user ?? "–",
-      rate(reads),
-      rate(writes),
-      millis(totalMs / (reads + writes)),
-    ]);
+    .map(({ address, users, sum }) => ({
+      open: () => showClient(address, tops),
+      cells: [
+        address,
+        users.join(", ") || "–",
+        rate(sum("reads")),
+        rate(sum("writes")),
+        millis(sum("reads", "writes") > 0 ? sum("totalMs") / sum("reads", "writes") : null),
+        ...["connections", "watches", "leases"].map((field) => number(sum(field))),
+        bytes(sum("receivedBytesPerSecond", "sentBytesPerSecond")),
+      ],
+    }));
 }
 
 function slowRows(tops) {
@@ -134,20 +150,20 @@ function slowRows(tops) {
     .flatMap(({ name, slow = [] }) => slow.map((request) => ({ ...request, name })))
     .toSorted((a, b) => a.agoSeconds - b.agoSeconds)
     .slice(0, MAX_ROWS)
-    .map(({ operation, key, client, user, name, outcome, ms, agoSeconds }) => [
-      `${operation} ${key ?? ""}`,
-      [user, client].filter(Boolean).join(" at ") || "–",
-      name,
-      outcome,
-      millis(ms),
-      duration(agoSeconds),
-    ]);
+    .map((request) => {
+      const { operation, key, client, user, name, outcome, ms, agoSeconds } = request;
+      const sender = [user, client].filter(Boolean).join(" at ") || "–";
+      const cells = [`${operation} ${key ?? ""}`, sender, name, outcome, millis(ms), duration(agoSeconds)];
+      return { cells, open: () => showRequest(request) };
+    });
 }
 
-function lockRow({ name, holder, waiters, waiting }) {
+function lockRow(lock) {
+  const { name, holder, waiters, waiting } = lock;
   const queue = [...waiters.map(contender), ...(waiting > waiters.length ? ["…"] : [])];
   const token = String(holder.fencingToken);
-  return [name, contender(holder), duration(holder.age), token, number(waiting), queue.join(", ") || "–"];
+  const cells = [name, contender(holder), duration(holder.age), token, number(waiting), queue.join(", ") || "–"];
+  return { cells, open: () => showLock(lock, contender) };
 }
 
 /** Our clients describe themselves. Those of etcd may have put anything into the value of their key. */

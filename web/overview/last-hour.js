@@ -1,72 +1,47 @@
-// Charts of the last hour. Each member keeps its own figures in memory, and the page adds them up.
+// The events and the charts of the last hour. Each member keeps its own in memory, and the page keeps what it has
+// once seen, so that a member's past stays visible after it has died or restarted.
 
 import { member, reached } from "../shared/cluster.js";
 import { bytes, el, millis, number } from "../shared/dom.js";
 import { ask } from "../shared/http.js";
 import { poll, POLLED } from "../shared/poll.js";
+import { makeEvents, merge } from "./events.js";
 import { makeTimeChart } from "./time-chart.js";
 
 /** Members add a point this often. */
 const STEP_MS = 10_000;
+const MINUTE_MS = 60_000;
 const HOUR_MS = 3_600_000;
+/** The time of an event differs by up to this much between two replies. */
+const JITTER_MS = 3000;
+/** Twice as many as a member keeps. */
+const MAX_EVENTS = 200;
 const SPANS = [
   [HOUR_MS, "Last hour"],
-  [300_000, "Last 5 minutes"],
+  [5 * MINUTE_MS, "Last 5 minutes"],
 ];
 
-const sum = (values) => values.reduce((a, b) => a + b);
-const highest = (values) => Math.max(...values);
 const rate = (value) => number(Number(value.toFixed(value < 10 ? 1 : 0)));
 
-/** A line is [label, field of a point, how the members' values combine, class]. */
+/** Each chart is [title, format, the value of a point]. Older members report no percentiles. */
 const CHARTS = [
-  {
-    title: "Requests per second",
-    format: rate,
-    lines: [
-      ["writes", "writesPerSecond", sum, "first"],
-      ["reads", "readsPerSecond", sum, "second"],
-      ["failed", "failuresPerSecond", sum, "failed"],
-    ],
-  },
-  {
-    title: "Write latency, slowest member",
-    format: millis,
-    lines: [
-      ["mean", "writeMs", highest, "first"],
-      ["worst", "worstWriteMs", highest, "second"],
-      ["fsync", "fsyncMs", highest, "third"],
-    ],
-  },
-  {
-    title: "Read latency, slowest member",
-    format: millis,
-    lines: [
-      ["mean", "readMs", highest, "first"],
-      ["worst", "worstReadMs", highest, "second"],
-    ],
-  },
-  {
-    title: "Size and memory, largest member",
-    format: bytes,
-    lines: [
-      ["size", "storeBytes", highest, "first"],
-      ["memory", "residentBytes", highest, "second"],
-    ],
-  },
+  ["Writes per second", rate, (point) => point.writesPerSecond],
+  ["Reads per second", rate, (point) => point.readsPerSecond],
+  ["Failed requests per second", rate, (point) => point.failuresPerSecond],
+  ["Data, with its history", bytes, (point) => point.storeBytes],
+  ["Write latency, 99th percentile", millis, (point) => point.p99WriteMs],
+  ["Read latency, 99th percentile", millis, (point) => point.p99ReadMs],
+  ["Mean fsync", millis, (point) => point.fsyncMs],
+  ["Memory", bytes, (point) => point.residentBytes],
 ];
 
+/** Returns the panels of the events and of the charts. */
 export function makeLastHour() {
-  /** The points of each member by its name, oldest first. `at` is a time of the browser's clock. */
+  /** {points, events} of each member by its name, oldest first. Their `at` is a time of the browser's clock. */
   const histories = new Map();
   let askedAt = Date.now();
-  const charts = CHARTS.map(({ title, format, lines }) =>
-    makeTimeChart(
-      title,
-      format,
-      lines.map(([label, , , kind]) => ({ label, kind })),
-    ),
-  );
+  const events = makeEvents();
+  const charts = CHARTS.map(([title, format]) => makeTimeChart(title, format, STEP_MS));
   const span = el(
     "select",
     { "aria-label": "Time span of the charts", onchange: () => draw() },
@@ -84,53 +59,56 @@ export function makeLastHour() {
   );
 
   const draw = () => {
-    const slots = toSlots([...histories.values()], askedAt, Number(span.value));
-    CHARTS.forEach(({ lines }, index) => {
-      const values = lines.map(([, field, combine]) =>
-        slots.map((points) => {
-          const measured = points.map((point) => point[field]).filter(Number.isFinite);
-          return measured.length > 0 ? combine(measured) : null;
-        }),
-      );
-      charts[index].show(values, askedAt, STEP_MS);
+    const all = [...histories].toSorted(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
+    const story = merge(all.map(([, history]) => history.events));
+    events.show(story);
+
+    // A young cluster fills the whole width.
+    const oldest = Math.min(askedAt - MINUTE_MS, ...all.map(([, { points }]) => (points[0]?.at ?? askedAt) - STEP_MS));
+    const begin = Math.max(oldest, askedAt - Number(span.value));
+    const marks = story.filter(({ at }) => at >= begin);
+    CHARTS.forEach(([, , valueOf], index) => {
+      const lines = all.map(([name, { points }]) => {
+        const values = points.filter(({ at }) => at >= begin).map((point) => [point.at, valueOf(point)]);
+        return { name, values: values.filter(([, value]) => Number.isFinite(value)) };
+      });
+      charts[index].show({ lines, marks, begin, end: askedAt });
     });
+  };
+
+  const lookAt = async (node) => {
+    const { ok, json } = await ask(node, "/v1/series", POLLED);
+    if (!ok) return;
+    const now = Date.now();
+    const dated = (items) => items.map((item) => ({ ...item, by: node.name, at: now - item.agoSeconds * 1000 }));
+    const known = histories.get(node.name) ?? { points: [], events: [] };
+
+    const points = dated(json.points);
+    const since = (points[0]?.at ?? now) - STEP_MS / 2;
+    const older = known.points.filter(({ at }) => at < since && at > now - HOUR_MS);
+    histories.set(node.name, { points: [...older, ...points], events: withNew(known.events, dated(json.events ?? [])) });
   };
 
   const look = async () => {
     // The first event of one member starts the poll, and those of the others follow within moments.
     if (histories.size === 0) await new Promise((resolve) => setTimeout(resolve, 300));
-    const now = Date.now();
-    await Promise.all(
-      reached().map(async (node) => {
-        const { ok, json } = await ask(node, "/v1/series", POLLED);
-        if (!ok) return;
-        const fresh = json.points.map((point) => ({ ...point, at: now - point.agoSeconds * 1000 }));
-        // A member forgets its points when it restarts, but its share of the past load must stay in the sums.
-        const since = (fresh[0]?.at ?? now) - STEP_MS / 2;
-        const older = histories.get(node.name)?.filter(({ at }) => at < since && at > now - HOUR_MS) ?? [];
-        histories.set(node.name, [...older, ...fresh]);
-      }),
-    );
-    askedAt = now;
-    for (const [name, points] of histories)
-      if (!member(name) && !(points.at(-1)?.at > now - HOUR_MS)) histories.delete(name);
+    await Promise.all(reached().map(lookAt));
+    askedAt = Date.now();
+    for (const [name, { points }] of histories)
+      if (!member(name) && !(points.at(-1)?.at > askedAt - HOUR_MS)) histories.delete(name);
     draw();
   };
   draw();
   poll(STEP_MS, () => element.checkVisibility() && reached().length > 0, look);
-  return element;
+  return [events.element, element];
 }
 
-/** The points of all members for each step up to `end`, oldest first. */
-function toSlots(histories, end, spanMs) {
-  const slots = Array.from({ length: spanMs / STEP_MS + 1 }, () => []);
-  for (const points of histories.filter(({ length }) => length > 0)) {
-    // Members take their points at different moments. Counted from each one's newest point, no step gets two points
-    // of a member or none, which would be a spike or a dip in a sum.
-    const newest = points.at(-1).at;
-    const missed = Math.max(0, Math.round((end - newest) / STEP_MS) - 1);
-    for (const point of points)
-      slots[slots.length - 1 - missed - Math.round((newest - point.at) / STEP_MS)]?.push(point);
-  }
-  return slots;
+/** The known events keep their times, which would otherwise jump by a second with each reply. */
+function withNew(known, reported) {
+  const unmatched = new Set(known);
+  const fresh = reported.filter(({ kind, nodeId, at }) => {
+    const isSame = (old) => old.kind === kind && old.nodeId === nodeId && Math.abs(old.at - at) < JITTER_MS;
+    return !unmatched.delete([...unmatched].find(isSame));
+  });
+  return [...known, ...fresh].slice(-MAX_EVENTS);
 }

@@ -2,6 +2,8 @@
 
 import { absenceOf, isReached, members, roleOf } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number } from "../shared/dom.js";
+import { downSince } from "../shared/health.js";
+import { showMember } from "./details.js";
 import { makeTable } from "./table.js";
 
 export function makeMemberRows() {
@@ -13,6 +15,7 @@ export function makeMemberRows() {
     Uptime: "figure",
     "Entries behind": "figure",
     "Round trip": "figure",
+    Data: "figure",
     Size: "figure",
     "Free disk": "figure",
     Memory: "figure",
@@ -41,6 +44,7 @@ function rowOf(node, { facts, findings }) {
   const [status, tone] = statusOf(node, own, finding);
   return {
     tone,
+    open: () => showMember(node.name),
     cells: [
       node.name,
       status,
@@ -50,6 +54,7 @@ function rowOf(node, { facts, findings }) {
       number(measured?.lagEntries),
       millis(measured?.roundTripMs),
       bytes(own?.storeBytes),
+      bytes(own?.diskBytes),
       bytes(own?.freeDiskBytes),
       bytes(own?.residentBytes),
     ],
@@ -59,7 +64,7 @@ function rowOf(node, { facts, findings }) {
 /** Returns the text and its tone. Only the diagnosis can make a row red. */
 function statusOf(node, facts, finding) {
   const tone = finding && `is-${finding.severity}`;
-  if (!facts && !isReached(node)) return [absenceOf(node), tone];
+  if (!facts && !isReached(node)) return [downSince(node.name) ?? absenceOf(node), tone];
   if (facts?.notReady) return [`not ready: ${facts.notReady}`, tone ?? "is-warning"];
   if (finding) return [finding.cause.replaceAll("-", " "), tone];
   return facts ? ["ready", "is-ready"] : ["running", null];

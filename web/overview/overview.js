@@ -1,19 +1,17 @@
-// The first screen, for operators: health, capacity, the members and the last hour, which fit into 1366x768
-// together. Below them is what the clients do.
+// The first screen, for operators: health, capacity and the members, which fit into 1366x768 together. Below them are
+// the last hour, and what the clients do.
 
 import { makeFindingList } from "../cluster/findings.js";
 import { bytes, el, number, plural, setAttribute, setText } from "../shared/dom.js";
-import { health } from "../shared/health.js";
+import { health, VERDICTS } from "../shared/health.js";
 import { makeActivity } from "./activity.js";
+import { showMember } from "./details.js";
 import { makeLastHour } from "./last-hour.js";
 import { makeMemberRows } from "./member-rows.js";
 
-/** Each verdict also has a word, because not everybody can tell the colours apart. */
-const VERDICTS = { healthy: "Healthy", degraded: "Degraded", unavailable: "Unavailable", unknown: "Unknown" };
-
 export function makeOverviewScreen(section) {
   const parts = [makeHeadline(), makeCapacity(), makeMemberRows()];
-  section.append(...parts.map(({ element }) => element), makeLastHour(), makeActivity());
+  section.append(...parts.map(({ element }) => element), ...makeLastHour(), makeActivity());
   return {
     update() {
       const report = health();
@@ -24,11 +22,13 @@ export function makeOverviewScreen(section) {
 
 function makeHeadline() {
   const [badge, title, lead, more] = [el("b", { class: "badge" }), el("h1"), el("p"), el("summary")];
-  const list = makeFindingList();
+  const list = makeFindingList(showMember);
   const advice = el("details", {}, more, list.element);
   const element = el("div", {}, el("div", { class: "headline" }, badge, title), lead, advice);
 
   const show = ({ verdict, headline, summary, findings }) => {
+    // In an outage, the advice matters more than anything below it.
+    if (verdict === "unavailable" && !element.classList.contains(verdict)) advice.open = true;
     setAttribute(element, "class", `health ${verdict}`);
     setText(badge, VERDICTS[verdict] ?? verdict);
     setText(title, headline);
@@ -45,7 +45,7 @@ function makeHeadline() {
 
 /** Every member stores all data, so the member with the least room sets the capacity of the cluster. */
 function makeCapacity() {
-  const tiles = ["Keys", "Size", "Free disk", "Memory", "Failures tolerated"].map((label) =>
+  const tiles = ["Keys", "Data", "Free disk", "Memory", "Failures tolerated"].map((label) =>
     el("div", {}, el("dt", {}, label), el("dd", {}, el("b"), " ", el("span"))),
   );
   const element = el("dl", { class: "capacity" }, tiles);

@@ -4,6 +4,7 @@
 
 import { keep } from "../replay/recorder.js";
 import { follow, homeName, listen, originStatus, seesRealAddresses } from "./feed.js";
+import { isPaused, watchTabs } from "./tabs.js";
 import { now } from "./time.js";
 
 /** A member that sends nothing for this long is unreachable: it sends its state every second. */
@@ -84,6 +85,7 @@ export function absenceOf(node) {
 /** Why the page hears no member at all, as {title, detail}. Null if it hears one, or plays a recording. */
 export function contactProblem() {
   if (source !== follow || reached().length > 0) return null;
+  if (isPaused()) return { title: "Paused", detail: "Other tabs use this browser's connections. Click to continue." };
   const status = originStatus();
   if (status === null || (status === 200 && nodes.size === 0)) {
     return { title: "Connecting", detail: "Waiting for the first reply." };
@@ -137,6 +139,8 @@ export function newestRevision() {
 }
 
 export function start() {
+  // A lesson goes on while the student reads its chapter in another tab.
+  watchTabs(isLab);
   listen(({ nodeId, memberId, members: known }) => {
     // The first member tells the page of the others. Later, a stranger is one that has just been removed.
     if (reached().length > 0 || nodes.has(nodeId)) return;

@@ -35,6 +35,8 @@ export function askFirst({ title, text, detail, button, danger = false, fields =
       ),
     );
     const dialog = el("dialog", { "aria-labelledby": "dialog-title" }, form);
+    // A link leads to another screen, which the dialog would cover.
+    dialog.addEventListener("click", ({ target }) => target.closest("a") && dialog.close());
     dialog.addEventListener("close", () => {
       dialog.remove();
       resolve(answer);

@@ -49,12 +49,14 @@ export function setAttribute(node, name, value) {
  */
 export function reconcile(parent, items, keyOf, make, update = () => {}) {
   const known = new Map([...parent.children].map((child) => [child.reconcileKey, child]));
+  const unused = new Set(parent.children);
   let place = parent.firstElementChild;
   let index = 0;
   for (const item of items) {
     const key = String(keyOf(item, index++));
     let child = known.get(key);
     known.delete(key);
+    unused.delete(child);
     if (!child) {
       child = make(item);
       child.reconcileKey = key;
@@ -63,7 +65,7 @@ export function reconcile(parent, items, keyOf, make, update = () => {}) {
     else parent.insertBefore(child, place);
     update(child, item);
   }
-  for (const child of known.values()) child.remove();
+  for (const child of unused) child.remove();
 }
 
 /** Text in one line, with control characters, including those that reverse its direction, escaped as in JSON. */
@@ -88,11 +90,12 @@ export function millis(value) {
   return value >= 10 ? `${Math.round(value)} ms` : `${Number(value.toFixed(1))} ms`;
 }
 
+/** In the units of the commands. */
 export function bytes(count) {
   if (count === null || count === undefined) return "–";
-  if (count < 1000) return `${count} bytes`;
-  const power = Math.min(4, Math.floor(Math.log10(count) / 3));
-  return `${(count / 1000 ** power).toFixed(1)} ${["kB", "MB", "GB", "TB"][power - 1]}`;
+  const power = Math.max(0, Math.min(4, Math.floor(Math.log10(count / 0.9995) / 3)));
+  const amount = count / 1000 ** power;
+  return `${amount.toFixed(power > 0 && amount < 9.95 ? 1 : 0)} ${["B", "KB", "MB", "GB", "TB"][power]}`;
 }
 
 /** Seconds in the largest unit of which they make at least two. */
@@ -107,6 +110,12 @@ export function duration(seconds) {
 
 export function clock(ms) {
   return new Date(ms).toLocaleTimeString("en-GB");
+}
+
+/** The time of day, after its date unless that is today. */
+export function moment(ms) {
+  const day = new Date(ms).toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+  return new Date(ms).toDateString() === new Date().toDateString() ? clock(ms) : `${day} ${clock(ms)}`;
 }
 
 export function saveFile(name, blob) {

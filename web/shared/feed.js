@@ -11,6 +11,7 @@
 
 import { ask, isOwnOrigin, logIn, mayGoDirect } from "./http.js";
 import { readStream } from "./stream.js";
+import { isPaused, onPause, untilActive } from "./tabs.js";
 
 const RETRY_MS = 1000;
 /** For the address of a running member that has never answered there: it is most likely out of reach for good. */
@@ -41,8 +42,14 @@ export function homeName() {
 
 /** Listens to the relay for as long as the page is open. `onStranger(says)` gets the state of unfollowed members. */
 export async function listen(onStranger) {
+  let relay = null;
+  onPause(() => {
+    relay?.abort();
+    for (const follower of followers.values()) follower.direct?.abort();
+  });
   for (;;) {
-    const relay = new AbortController();
+    await untilActive();
+    relay = new AbortController();
     const identity = await ask(null, "/status?limit=1", IDENTIFY);
     if (identity.json?.nodeId) home = identity.json;
     const status =
@@ -55,9 +62,11 @@ export async function listen(onStranger) {
       }));
 
     relayStatus = status === 200 ? 0 : status;
+    // The origin has not failed, so the page will only be connecting again.
+    if (isPaused() && status !== 401) relayStatus = null;
     backlogs.clear();
     for (const follower of followers.values()) follower.hearRelayed("gone", {});
-    await (status === 401 ? untilLogin() : sleep(RETRY_MS));
+    if (relayStatus !== null) await (status === 401 ? untilLogin() : sleep(RETRY_MS));
   }
 }
 
@@ -116,6 +125,7 @@ class Follower {
 
   async listenDirectly() {
     while (!this.isStopped) {
+      await untilActive();
       const { url } = this.node;
       const isRunning = isRecent(this.#relayedAt);
       const isCandidate = relayStatus !== 401 && seesRealAddresses() && !isOwnOrigin(url) && mayGoDirect(url);
@@ -131,7 +141,7 @@ class Follower {
 
   async #read(url) {
     // The user may have logged in since the address was chosen.
-    if (this.isStopped || !mayGoDirect(url)) return;
+    if (this.isStopped || isPaused() || !mayGoDirect(url)) return;
     this.direct = new AbortController();
     await readStream(`${url}/v1/events`, this.direct, (event, data) => {
       this.#heardDirectlyAt = performance.now();

@@ -2,18 +2,27 @@
 // has none of its own. It only adds what no member can tell: that the page has no answer.
 
 import { contactProblem, isLab, nearestMember, reached } from "./cluster.js";
+import { moment } from "./dom.js";
 import { ask, routeTo, why } from "./http.js";
 import { poll, POLLED } from "./poll.js";
 
 const LOOK_EVERY_MS = 2000;
 /** A probe commits an empty log entry, so a healthy cluster gets only few. */
 const PROBE_EVERY_MS = 10_000;
+/** A reply takes up to this long after its facts were measured. */
+const SAME_SILENCE_MS = 4000;
 
+/** Each verdict also has a word, because not everybody can tell the colours apart. */
+export const VERDICTS = { healthy: "Healthy", degraded: "Degraded", unavailable: "Unavailable", unknown: "Unknown" };
 export const SEVERITIES = { serious: "Serious", warning: "Warning", note: "Note" };
 
 /** The last reply, or null if it would be out of date. */
 let reply = null;
 let probedAt = -Infinity;
+/** It stays while the page has no answer. */
+let name = null;
+/** By the name of each silent member: {at, isExact}, where `at` is a time of the browser's clock. */
+let silences = new Map();
 
 export function watchHealth() {
   poll(LOOK_EVERY_MS, () => reached().length > 0, look);
@@ -32,6 +41,37 @@ async function look() {
   const query = new URLSearchParams({ endpoint: routeTo(node).base, ...(probe && { probe }) });
   const answer = await ask(node, `/v1/diagnosis?${query}`, POLLED);
   reply = document.hidden ? null : answer;
+
+  const facts = answer.json?.facts ?? [];
+  const id = facts.find(({ clusterId }) => clusterId)?.clusterId;
+  name = facts.find((one) => one.clusterName)?.clusterName ?? (id ? `cluster ${id.slice(0, 8)}` : name);
+  silences = findSilences(facts);
+}
+
+function findSilences(facts) {
+  const found = new Map();
+  for (const { members, uptimeSeconds } of facts) {
+    for (const { nodeId, silent, silentSeconds } of members) {
+      if (!silent || !Number.isFinite(silentSeconds)) continue;
+      const [measured, known] = [Date.now() - silentSeconds * 1000, silences.get(nodeId)?.at];
+      // The time must not change with the delay of each reply.
+      const at = Math.abs(measured - known) < SAME_SILENCE_MS ? known : measured;
+      // A member knows nothing about the time before its own start.
+      const isExact = uptimeSeconds - silentSeconds > SAME_SILENCE_MS / 1000;
+      if (!(found.get(nodeId)?.at <= at)) found.set(nodeId, { at, isExact });
+    }
+  }
+  return found;
+}
+
+export function clusterName() {
+  return name;
+}
+
+/** "down since 14:03:11", or null if no member knows since when. */
+export function downSince(member) {
+  const silence = silences.get(member);
+  return silence ? `down since ${moment(silence.at)}${silence.isExact ? "" : " or earlier"}` : null;
 }
 
 /** The last diagnosis. Without one, the same fields with the verdict "unknown". */

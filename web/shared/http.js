@@ -12,6 +12,10 @@ const TIMEOUT_MS = 20_000;
 /** Names under which the browser reaches its own machine. URL has already normalised the spelling of addresses. */
 const LOOPBACK = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\]|\[::ffff:7f[\da-f:]+\])$/;
 
+/** gRPC's code, with which a member without a leader refuses a password that it does not know. */
+const UNAVAILABLE = 14;
+const MAYBE_WRONG = "the user or the password is wrong, or this member is starting or has missed their last change.";
+
 /** One login dialog at a time, however many requests were refused. */
 let login = null;
 /** The user has closed the dialog. After that, only requests of the user open it again. */
@@ -166,7 +170,8 @@ async function askForLogin(node) {
       dispatchEvent(new Event("bellwether-login"));
       return true;
     }
-    text = `Login failed: ${why(reply)}`;
+    const isUnsure = reply.status === 503 && reply.json?.code === UNAVAILABLE;
+    text = `Login failed: ${isUnsure ? MAYBE_WRONG : why(reply)}`;
   }
 }
 

@@ -1,0 +1,32 @@
+// A command for a terminal, with a button that copies it.
+
+import { el, setText } from "./dom.js";
+
+const CONFIRMATION_MS = 2000;
+
+/** The first child has the text, which the caller may change. */
+export function makeCommand(text = "", label = "Copy the command") {
+  const code = el("code", {}, text);
+  const copy = async () => {
+    setText(button, (await copyText(code)) ? "copied" : "copy failed");
+    setTimeout(() => setText(button, "copy"), CONFIRMATION_MS);
+  };
+  const button = el("button", { type: "button", "aria-label": label, onclick: copy }, "copy");
+  return el("div", { class: "command" }, code, button);
+}
+
+async function copyText(element) {
+  try {
+    await navigator.clipboard.writeText(element.textContent);
+    return true;
+  } catch {
+    // Only localhost and HTTPS have that API, but any page may copy its selection.
+    getSelection().selectAllChildren(element);
+    return document.execCommand("copy");
+  }
+}
+
+/** The text as one word of a POSIX shell. */
+export function shellWord(text) {
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
+}
