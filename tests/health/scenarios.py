@@ -282,6 +282,9 @@ def paste(nodes, asked, finding):
     command = finding["command"]
     if not command.startswith("bellwether ") or "--watch" in command or " top" in command:
         return None
+    # This command is meant to show the error.
+    if finding["cause"] == "endpoint":
+        return None
     done = subprocess.run(
         ["sh", "-c", f'"$0" {command.removeprefix("bellwether ")}', PROGRAM], capture_output=True, check=False
     )
