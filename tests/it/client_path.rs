@@ -5,11 +5,12 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::time::Duration;
 
+use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, PATIENCE, PATIENT, Raw, Request, as_user, bellwether, done, eventually, free_ports, others,
-    skip, told,
+    Cluster, Etcd, PATIENCE, PATIENT, Raw, Request, as_user, bellwether, done, eventually, free_ports,
+    others, skip, told,
 };
 
 /// Waits until `doctor` has a finding of this cause.
@@ -107,6 +108,8 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
     .await;
 
     cluster.get(full, "/livez").await.expect(200);
+    let top = done(&["top", "--endpoint", &cluster.url(full)]);
+    assert!(top.contains("127.0.0.2"), "the command that doctor suggests works, too: {top}");
     assert_eq!(finding(&cluster.url(full), "connections").await["nodes"], json!([cluster.name(full)]));
     assert_eq!(cluster.log(full).matches("Refusing new clients").count(), 1);
 
@@ -254,4 +257,49 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
     for (listener, url) in &strangers {
         assert_eq!(listener.accept().err().map(|error| error.kind()), Some(ErrorKind::WouldBlock), "{url}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_count() {
+    let cluster = Cluster::started(1, &[PATIENT]).await;
+    cluster.wait_leader().await;
+    let Ok(mut other) = Raw::connect_from([127, 0, 0, 2].into(), cluster.port(0)).await else {
+        return skip("this system has no address 127.0.0.2");
+    };
+
+    let mut stream =
+        Etcd::connect(cluster.port(0)).await.expect("connected").watch().await.expect("a stream");
+    for number in 0.. {
+        let key = format!("{number}{}", "k".repeat(1_000_000));
+        stream.create(WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() });
+        if stream.next().await.canceled {
+            break;
+        }
+    }
+    other.send(b"GET /v1/watch?prefix=a HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    assert_eq!(other.hear_head().await.status(), Some(200));
+    assert!(cluster.get(0, "/metrics").await.text().contains("bellwether_responses_total{status=\"429\"} 1"));
+    cluster.wait_told(0, "Refusing a watch").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not() {
+    let cluster = Cluster::started(1, &[PATIENT]).await;
+    cluster.wait_leader().await;
+    let failed = async || {
+        let facts = cluster.get(0, "/v1/facts").await.json();
+        let seconds = facts["responses"].as_array().expect("a list").clone();
+        seconds.iter().filter_map(|second| second["failed"].as_u64()).sum::<u64>()
+    };
+
+    cluster.post(0, "/v3/election/leader", r#"{"name":"YQ=="}"#).await.expect(500);
+    cluster.post(0, "/v3/kv/put", &json!({"key": "YQ==", "value": "A".repeat(3_000_000)}).to_string()).await;
+    let mut stalled =
+        Raw::request(cluster.port(0), b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n1").await;
+    // The client's patience is part of the test's input.
+    tokio::time::sleep(Duration::from_millis(1200)).await;
+    stalled.half_close().await;
+
+    let counted = || async { Some(failed().await).filter(|failed| *failed > 0).ok_or("none".to_owned()) };
+    assert_eq!(eventually(PATIENCE, counted).await, 1);
 }

@@ -25,6 +25,13 @@ export function makeFindings() {
   return { element, update };
 }
 
+/** Shows what stands between backticks as code. An unchanged text keeps the user's selection. */
+function setProse(element, text) {
+  const parts = text.split("`");
+  if (element.textContent === parts.join("")) return;
+  element.replaceChildren(...parts.map((part, index) => (index % 2 === 1 ? el("code", {}, part) : part)));
+}
+
 /** Each finding with its evidence, its advice and its command. `openMember(name)` shows one of its nodes. */
 export function makeFindingList(openMember = null) {
   const element = el("ul", { class: "finding-list" });
@@ -37,7 +44,7 @@ export function makeFindingList(openMember = null) {
       () => el("li", {}, el("b"), el("span", { class: "nodes" }), el("p"), makeCommand()),
       ({ children: [title, nodes, text, command] }, finding) => {
         setText(title, heading(finding));
-        setText(text, `${finding.evidence} ${finding.advice}`);
+        setProse(text, `${finding.evidence} ${finding.advice}`);
         setText(command.firstChild, finding.command);
         const makeLink = (name) => el("button", { type: "button", class: "link", onclick: () => openMember(name) }, name);
         reconcile(nodes, openMember ? finding.nodes : [], String, makeLink);

@@ -28,6 +28,8 @@ pub enum Resource {
     /// Streams, and calls that only wait.
     LongCalls,
     WatchStreams,
+    /// The bytes of the keys that watches name.
+    WatchedBytes,
     Watches,
 }
 
@@ -66,9 +68,9 @@ pub struct Usage {
     pub traffic: Traffic,
 }
 
-/// One unit of a resource, until this is dropped.
+/// Some units of a resource, until this is dropped.
 #[derive(Debug)]
-pub struct Held(Arc<Usage>, Resource);
+pub struct Held(Arc<Usage>, Resource, usize);
 
 impl Usage {
     fn new(used: &Arc<Counts>) -> Arc<Self> {
@@ -77,16 +79,25 @@ impl Usage {
 
     /// `limit` is that of all clients together.
     pub fn take(self: Arc<Self>, resource: Resource, limit: usize) -> Result<Held, Exhausted> {
+        self.take_many(resource, 1, limit)
+    }
+
+    pub fn take_many(
+        self: Arc<Self>,
+        resource: Resource,
+        units: usize,
+        limit: usize,
+    ) -> Result<Held, Exhausted> {
         // Counting first keeps two threads from taking the last unit. The guard undoes it after a refusal.
-        let (guard, held, used) = self.count(resource);
+        let (guard, held, used) = self.count(resource, units);
         check(held, used, limit).map(|()| guard)
     }
 
     /// Also returns the client's count and the total, as they were before.
-    fn count(self: Arc<Self>, resource: Resource) -> (Held, usize, usize) {
-        let held = self.held.of(resource).fetch_add(1, Ordering::Relaxed);
-        let used = self.used.of(resource).fetch_add(1, Ordering::Relaxed);
-        (Held(self, resource), held, used)
+    fn count(self: Arc<Self>, resource: Resource, units: usize) -> (Held, usize, usize) {
+        let held = self.held.of(resource).fetch_add(units, Ordering::Relaxed);
+        let used = self.used.of(resource).fetch_add(units, Ordering::Relaxed);
+        (Held(self, resource, units), held, used)
     }
 
     /// The answer that [`Usage::take`] would give.
@@ -101,10 +112,10 @@ impl Usage {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let Self(usage, resource) = self;
-        let held = usage.held.of(*resource).fetch_sub(1, Ordering::Relaxed);
-        assert!(held > 0, "each unit was counted when it was taken");
-        usage.used.of(*resource).fetch_sub(1, Ordering::Relaxed);
+        let Self(usage, resource, units) = self;
+        let held = usage.held.of(*resource).fetch_sub(*units, Ordering::Relaxed);
+        assert!(held >= *units, "each unit was counted when it was taken");
+        usage.used.of(*resource).fetch_sub(*units, Ordering::Relaxed);
     }
 }
 
@@ -166,7 +177,7 @@ impl Clients {
 
     /// Takes a unit that belongs to no client, whatever the limit.
     pub fn take_for_member(&self, resource: Resource) -> Held {
-        Usage::new(&self.used).count(resource).0
+        Usage::new(&self.used).count(resource, 1).0
     }
 
     /// The sum of all clients and members.

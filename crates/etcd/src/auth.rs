@@ -73,6 +73,10 @@ impl Service for Auth {
         // etcd's Go client logs in before it opens a stream again. An error with one of etcd's own texts would
         // end all its watches, although the code says "try again".
         self.0.unary(request, login).await.map_err(|status| match status.code() {
+            // Without a leader, a member accepts the passwords that it knows.
+            Code::Unavailable if status.message().ends_with("no leader") => Status::unavailable(
+                "no login now: this member does not know that password, and has no leader to ask",
+            ),
             Code::Unavailable => Status::unavailable(format!("no login now: {}", status.message())),
             _ => status,
         })

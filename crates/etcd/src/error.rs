@@ -268,6 +268,8 @@ impl From<ReadError> for Refused {
     }
 }
 
+pub const LARGER_THAN_MAX: &str = "grpc: received message larger than max";
+
 /// Gives etcd's code to the refusal of a message that is too large. The transport refuses such a message with
 /// another code, and clients recognize the refusal by its code.
 pub fn as_go_says(mut response: http::Response<axum::body::Body>) -> http::Response<axum::body::Body> {
@@ -281,9 +283,10 @@ pub fn as_go_says(mut response: http::Response<axum::body::Body>) -> http::Respo
         let numbers: Vec<&str> = status.message().split(|c: char| !c.is_ascii_digit()).collect();
         let mut numbers = numbers.into_iter().filter(|number| !number.is_empty());
         let (found, limit) = (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default());
-        let text = format!("grpc: received message larger than max ({found} vs. {limit})");
+        let text = format!("{LARGER_THAN_MAX} ({found} vs. {limit})");
         // The text is ASCII. If the text could not be a header, the old status would stay.
         let _ = Status::resource_exhausted(text).add_header(response.headers_mut());
+        response.extensions_mut().insert(bellwether_api::ByDesign);
     }
     response
 }

@@ -97,6 +97,8 @@ impl Dispatcher {
             relay::pass_on(&session, &self.shared, member, http::Request::from_parts(head, body)).await
         };
         let mut response = relaying.await.unwrap_or_else(|error| error.into_response(may_write, is_v1));
+        // The response speaks of the other member, or of the way to it.
+        response.extensions_mut().insert(bellwether_api::ByDesign);
         cors::allow(response.headers_mut());
         response
     }

@@ -64,7 +64,9 @@ impl Compact {
                 Err(error) => Err(error.into()),
             }
         })?;
-        output::done(outcome)
+        output::done(outcome)?;
+        output::note("note: the nodes free the space in the background, which takes some seconds");
+        Ok(())
     }
 
     /// The revision to which the user has agreed. `None` if the time is older than the history.

@@ -136,12 +136,17 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
                 (words::count(facts.keys, "key"), words::count(facts.old_versions, "old version"));
             format!("It has {keys}, and a history of {versions}.")
         });
+        let is_set = |name: &&str| facts.settings.get(*name).is_some_and(|value| value != "unset");
+        let retention =
+            ["HISTORY_AGE_MS", "HISTORY_REVISIONS"].into_iter().find(is_set).filter(|_| history.is_some());
+        let retention =
+            retention.map(|name| format!("Because BELLWETHER_{name} is set, it is not compacted early."));
         Some(Finding {
             severity,
             cause: Cause::DiskSpace,
             nodes: vec![node.clone()],
             title,
-            evidence: words::sentences([Some(evidence), history]),
+            evidence: words::sentences([Some(evidence), history, retention]),
             advice: format!(
                 "{advice}, or see what the history and each prefix take. `{}` frees the history, including deleted keys.",
                 cluster.command("compact")

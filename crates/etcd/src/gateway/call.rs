@@ -56,7 +56,12 @@ impl Failure {
     pub fn into_response(self) -> Response<Body> {
         let (code, message) = (self.0.code().into(), self.0.message());
         let json = serde_json::to_string(&FailureJson { error: message, code, message });
-        reply(http_status(self.0.code()), Body::from(json.unwrap_or_default()))
+        let mut response = reply(http_status(self.0.code()), Body::from(json.unwrap_or_default()));
+        // These are the client's own mistakes and lost races, although etcd gives them the status of a failure.
+        if self.0.code() == Code::Unknown || message.starts_with(crate::error::LARGER_THAN_MAX) {
+            response.extensions_mut().insert(bellwether_api::ByDesign);
+        }
+        response
     }
 
     /// The error as a line of its own, for a stream.

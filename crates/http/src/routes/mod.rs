@@ -96,9 +96,11 @@ pub fn is_probe(path: &str) -> bool {
     HTTP.iter().any(|surface| is_probe(surface.route) && surface.is_at(path))
 }
 
-/// Whether the path is one of those that `bellwether doctor` and `bellwether top` ask.
+/// Whether the path is one of those that `bellwether doctor`, `status` and `top` ask.
 pub fn is_for_diagnosis(path: &str) -> bool {
-    [Route::Diagnosis, Route::Facts, Route::Top].iter().any(|route| route.surface().is_at(path))
+    [Route::Diagnosis, Route::Facts, Route::Status, Route::Top]
+        .iter()
+        .any(|route| route.surface().is_at(path))
 }
 
 /// Whether a request with this query waits for a revision, which may never come.

@@ -49,6 +49,8 @@ const PART_OF_ROOM: u64 = 4;
 /// The store is under pressure if it is this many times as large as the room that is left. That is well before
 /// `doctor` warns.
 const PRESSURE: u64 = 2;
+/// At this many times the room that is left, writes are about to be refused, and all history goes.
+const EMERGENCY: u64 = 8;
 /// So small a history is not what fills a quota.
 const MIN_HISTORY_BYTES: u64 = 1024 * 1024;
 /// The time between two log lines about that pressure.
@@ -80,6 +82,16 @@ struct History<'a> {
 struct Space {
     stored: u64,
     quota_left: u64,
+    keys: u64,
+    /// The rows that a compaction could remove.
+    old_versions: u64,
+}
+
+impl Space {
+    /// The bytes that a compaction could free, if old versions have the size of the average row.
+    fn reclaimable(&self) -> u64 {
+        self.stored / (self.keys + self.old_versions).max(1) * self.old_versions
+    }
 }
 
 impl History<'_> {
@@ -136,7 +148,7 @@ impl Retention {
 
     /// Returns the revision to compact at, whatever its age, so that the history does not fill the store.
     fn goal_under_pressure(&self, history: &History<'_>, space: Space) -> Option<Revision> {
-        if !self.is_default || space.stored / PRESSURE < history.free_bytes {
+        if !self.is_default || space.old_versions == 0 || space.stored / PRESSURE < history.free_bytes {
             return None;
         }
         // Other programs may have filled the disk, and giving up a small history would not make up for them.
@@ -144,9 +156,14 @@ impl Retention {
         let kept_bytes =
             history.share_of_room().max(if is_quota { MIN_HISTORY_BYTES } else { LONG_HISTORY_BYTES });
 
-        // The sizes are known only for whole seconds, and the last one alone may be too large.
+        let is_emergency = space.stored / EMERGENCY >= history.free_bytes;
         let goal = match history.larger_than(kept_bytes) {
+            // The history knows only the bytes that were written, so it takes deletions of large values for small.
+            _ if is_emergency && (is_quota || space.reclaimable() > kept_bytes) => history.revision,
             0 => return None,
+            // Most of these changes have added keys, so a compaction would cost the history and free little.
+            _ if space.reclaimable() < kept_bytes / 2 => return None,
+            // The sizes are known only for whole seconds, and the last one alone may be too large.
             goal if history.times.bytes_since(goal) > 2 * kept_bytes => history.revision,
             goal => goal,
         };
@@ -170,13 +187,17 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
         }
         let (now_ms, free_bytes) = (clock.now_ms(), space.free_bytes());
         let (revision, compacted) = store.revisions();
-        let room = Space { stored: store.stats().row_bytes, quota_left: space.health.quota_left_bytes() };
+        let (stats, quota_left) = (store.stats(), space.health.quota_left_bytes());
+        let room = Space {
+            stored: stats.row_bytes,
+            quota_left,
+            keys: stats.keys,
+            old_versions: store.old_versions(),
+        };
         let (usual, early) = store.with_times(|times| {
             let history = History { now_ms, revision, compacted, times, free_bytes };
             (retention.goal(&history), retention.goal_under_pressure(&history, room))
         });
-        // Without old versions, a compaction would cost the history and free nothing.
-        let early = early.filter(|_| store.old_versions() > 0);
         if early > usual && warned_at.is_none_or(|at| at.elapsed() >= PRESSURE_WARNING_INTERVAL) {
             warned_at = Some(Instant::now());
             tracing::warn!(
@@ -282,12 +303,34 @@ mod tests {
         let goal = |is_default, free_bytes, quota_left| {
             let history = History { now_ms: 81_000, revision: 81, compacted: 0, times: &times, free_bytes };
             let retention = Retention { age: None, revisions: 5_000_000, is_default };
-            retention.goal_under_pressure(&history, Space { stored: 80 * MB, quota_left })
+            retention.goal_under_pressure(
+                &history,
+                Space { stored: 80 * MB, quota_left, keys: 1, old_versions: 79 },
+            )
         };
         assert_eq!(goal(true, 20 * MB, 20 * MB), Some(57), "a quarter of the quota stays");
         assert_eq!(goal(true, 50 * MB, 50 * MB), None, "there is room");
         assert_eq!(goal(false, 20 * MB, 20 * MB), None, "the operator has chosen");
         assert_eq!(goal(true, 0, PLENTY), None, "other files fill the disk");
+    }
+
+    #[test]
+    fn early_compaction_goes_by_what_it_frees() {
+        const MB: u64 = 1_000_000;
+        let mut times = Times::default();
+        (2..=81).for_each(|revision| times.note(revision, revision * 1000, revision * 1000, MB));
+        times.note(82, 82_000, 82_000, 100);
+        let goal = |compacted, free_bytes, keys, old_versions| {
+            let history = History { now_ms: 83_000, revision: 82, compacted, times: &times, free_bytes };
+            let retention = Retention { age: None, revisions: 5_000_000, is_default: true };
+            retention.goal_under_pressure(
+                &history,
+                Space { stored: 80 * MB, quota_left: free_bytes, keys, old_versions },
+            )
+        };
+        assert_eq!(goal(0, 20 * MB, 80, 1), None, "the keys fill the store, not their history");
+        assert_eq!(goal(81, MB, 0, 160), Some(82), "a small deletion has made everything old");
+        assert_eq!(goal(0, 0, 80, 0), None, "nothing would be freed");
     }
 
     #[test]

@@ -96,9 +96,14 @@ impl Session {
     }
 
     /// Takes a unit of the caller's share. `None` for a caller without an address, which has no share.
-    pub(super) fn take_share(&self, resource: Resource, limit: usize) -> Result<Option<Held>, Exhausted> {
+    pub(super) fn take_share(
+        &self,
+        resource: Resource,
+        units: usize,
+        limit: usize,
+    ) -> Result<Option<Held>, Exhausted> {
         let usage = self.address().map(|address| self.node().metrics.clients.usage_of(address));
-        usage.map(|usage| usage.take(resource, limit)).transpose()
+        usage.map(|usage| usage.take_many(resource, units, limit)).transpose()
     }
 }
 

@@ -8,6 +8,7 @@ use crate::watch::limits::RETRY_AFTER;
 use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
 use bellwether_base::clients::{Held, Resource};
 use bellwether_base::error::{Error, Result};
+use bellwether_base::metrics::responses::Service;
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::{Consistency, Revision};
 use bellwether_store::Access;
@@ -21,7 +22,7 @@ pub struct Watches {
     session: Session,
     stream: WatchStream,
     /// For each watch, the store's `auth_revision` when the watch was last allowed, and its part of the client's share.
-    judged: BTreeMap<i64, (u64, Option<Held>)>,
+    judged: BTreeMap<i64, (u64, [Option<Held>; 2])>,
     _share: Option<Held>,
 }
 
@@ -60,7 +61,7 @@ impl Session {
             |why: RefusedWatch| Error::Overloaded { why: why.to_string(), retry_after: RETRY_AFTER };
         let stream = node.watching.open_stream().map_err(refused)?;
         let limit = node.watching.limits().streams;
-        let share = self.take_share(Resource::WatchStreams, limit).map_err(|_| {
+        let share = self.take_share(Resource::WatchStreams, 1, limit).map_err(|_| {
             let why = format!("this client has its share of the member's {limit} watch streams");
             Error::Overloaded { why, retry_after: RETRY_AFTER }
         })?;
@@ -78,14 +79,29 @@ impl Watches {
     ) -> Result<Result<CreatedWatch, RefusedWatch>> {
         let at = allowed_at(session, &spec.subject.range)?;
         self.session = session.clone();
-        let limit = session.node().watching.limits().watches;
-        let Ok(share) = session.take_share(Resource::Watches, limit) else {
-            return Ok(Err(RefusedWatch::TooMany(limit)));
-        };
-        let created = self.stream.create(spec);
-        if let Ok(created) = &created {
-            self.judged.insert(created.id, (at, share));
+        let created = self.create_within_share(spec, at);
+        if let Err(why) = &created
+            && !matches!(why, RefusedWatch::NoKeys | RefusedWatch::DuplicateId)
+        {
+            // The stream has had its status long ago, so the transport does not see this refusal.
+            session
+                .metrics()
+                .responses
+                .note(http::StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(Service::Failed));
+            tracing::warn!("Refusing a watch: {why}. `bellwether top` shows who has them");
         }
+        Ok(created)
+    }
+
+    fn create_within_share(&mut self, spec: WatchSpec, at: u64) -> Result<CreatedWatch, RefusedWatch> {
+        let (session, limits) = (&self.session, self.session.node().watching.limits());
+        let watch = session.take_share(Resource::Watches, 1, limits.watches);
+        let watch = watch.map_err(|_| RefusedWatch::TooMany(limits.watches))?;
+        let bytes = session.take_share(Resource::WatchedBytes, spec.subject.bytes(), limits.key_bytes);
+        let bytes = bytes.map_err(|_| RefusedWatch::TooManyKeyBytes(limits.key_bytes))?;
+
+        let created = self.stream.create(spec)?;
+        self.judged.insert(created.id, (at, [watch, bytes]));
         Ok(created)
     }
 

@@ -53,6 +53,10 @@ impl Unanswered {
             // Any client can send no credentials or a wrong password, but a token was valid once.
             StatusCode::UNAUTHORIZED => self.has_token.then_some(Service::Rejected),
             StatusCode::NOT_IMPLEMENTED => None,
+            // A bad request is refused at once. This late, its body has not arrived, as behind a stuck proxy.
+            StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT if code.is_none() => {
+                self.failure_after(ABANDONED_AFTER).or(Some(Service::Served))
+            }
             _ if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS => {
                 Some(Service::Served)
             }
