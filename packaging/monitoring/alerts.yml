@@ -152,3 +152,13 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for eight days."
+      # A restarted node forgets the backup, so the past shows that there was one. After a day, it counts as turned off.
+      - alert: BellwetherContinuousBackupStopped
+        expr: |
+          min by (job) (min_over_time(bellwether_backup_lag_seconds[1d])) < 60
+          unless on (job) min by (job) (bellwether_backup_lag_seconds) < 60
+        for: 4m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The continuous backup of {{ $labels.job }} has stopped."

@@ -8,10 +8,12 @@
 //! - `connect`: endpoints, contexts and logins;
 //! - `ui`: output, failures, help, prompts and completion;
 //! - `local`: the settings and directories of nodes on this machine;
+//! - `backups`: reads backups, and keeps the directory of a continuous one;
 //! - `child`: runs a command of the user;
 //! - `formats`: the files of `import` and `export`;
 //! - `logging`: the log of a node.
 
+mod backups;
 mod child;
 mod commands;
 mod connect;
@@ -54,7 +56,8 @@ Example:
 
 Exit codes: 0 success, 1 error (also if the output cannot be written), 2 invalid usage, \
 3 key not found, 4 precondition failed, 5 no leader, 6 timed out or outcome unknown, \
-7 authentication failed or permission denied, 8 a single node lost its directory, 130 interrupted";
+7 authentication failed or permission denied, 8 a single node lost its directory, \
+9 done, but a part of the data is lost, 130 interrupted";
 
 /// A replicated key-value store with leader election: one binary, JSON over HTTP, Raft
 /// underneath.

@@ -119,6 +119,22 @@ def test_a_backup_is_missed_after_eight_days(tmp_path: Path, case: str) -> None:
     check_alerts(tmp_path, series, ["BackupIsOld"] if fires else [], step="1d")
 
 
+LAG = "bellwether_backup_lag_seconds"
+CONTINUOUS = {
+    "it runs": ({LAG: NEVER}, False),
+    "it has moved to another node": ({LAG: "0+60x20", LAG + '{instance="b"}': NEVER}, False),
+    "it has stopped": ({LAG: "0+60x20"}, True),
+    "it has stopped, and the node was restarted": ({LAG: "0 0 stale"}, True),
+    "it was turned off long ago": ({LAG: "99999+60x20"}, False),
+}
+
+
+@pytest.mark.parametrize("case", CONTINUOUS)
+def test_a_continuous_backup_is_missed_after_minutes(tmp_path: Path, case: str) -> None:
+    series, fires = CONTINUOUS[case]
+    check_alerts(tmp_path, series, ["ContinuousBackupStopped"] if fires else [])
+
+
 @pytest.mark.parametrize("panel", [it for it in PANELS if it["type"] == "stat"], ids=lambda panel: panel["title"])
 def test_a_stat_panel_has_no_good_news_of_a_dead_cluster(tmp_path: Path, panel: dict) -> None:
     (target,) = panel["targets"]

@@ -7,6 +7,8 @@
 mod address_changes;
 mod alarms;
 mod audit;
+mod backup_follow;
+mod backup_reads;
 mod backups;
 mod backups_with_users;
 mod bench;
@@ -69,6 +71,7 @@ mod repair;
 mod replaced_cluster;
 mod replica_divergence;
 mod revert;
+mod salvage;
 mod settings;
 mod slow_links;
 mod support;

@@ -10,6 +10,7 @@ use hyper::body::{Body, Incoming};
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
+use crate::reply::CLUSTER;
 use crate::transport::{Ask, Transport, root_cause};
 
 /// How long a node that cannot be reached is asked for the rest, if nothing else is said.
@@ -22,6 +23,8 @@ pub struct Download {
     node: String,
     target: String,
     revision: Option<u64>,
+    cluster: Option<String>,
+    may_be_older: bool,
     /// The entity tag of these bytes, if the node can send the rest of them later.
     tag: Option<String>,
     received: u64,
@@ -38,6 +41,8 @@ impl Download {
             target: target.to_owned(),
             revision: text(HeaderName::from_static("x-bellwether-revision"))
                 .and_then(|revision| revision.parse().ok()),
+            cluster: text(HeaderName::from_static(CLUSTER)),
+            may_be_older: response.headers().contains_key("x-bellwether-may-be-older"),
             tag: text(ETAG),
             received: 0,
             patience: PATIENCE,
@@ -53,6 +58,16 @@ impl Download {
     /// The store's, as the reply shows it.
     pub fn revision(&self) -> Option<u64> {
         self.revision
+    }
+
+    /// The id of the cluster that sends the reply.
+    pub fn cluster(&self) -> Option<&str> {
+        self.cluster.as_deref()
+    }
+
+    /// Whether the node had no contact with a leader, so that the reply may lack acknowledged writes.
+    pub fn may_be_older(&self) -> bool {
+        self.may_be_older
     }
 
     /// The number of bytes that have not arrived yet, if the node has reported the length.

@@ -26,6 +26,16 @@ impl Display for LeaseId {
 }
 
 impl LeaseId {
+    /// The lease with this number in etcd's API, where 0 stands for none.
+    pub fn new(number: i64) -> Option<Self> {
+        (number != 0).then_some(Self(number))
+    }
+
+    /// The id as etcd's API has it.
+    pub fn number(self) -> i64 {
+        self.0
+    }
+
     /// The last part of the keys in the queue of a lock, as etcd writes it.
     pub(crate) fn place(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };

@@ -147,6 +147,8 @@ pub struct Facts {
     pub settings: BTreeMap<String, String>,
     /// The time since this node last sent a complete backup.
     pub backup_age_seconds: Option<u64>,
+    /// The time since this node last sent all changes to a continuous backup.
+    pub backup_lag_seconds: Option<u64>,
     /// The reason why the audit log cannot be written now, and the records dropped since the start.
     pub audit_error: Option<String>,
     pub audit_records_lost: u64,

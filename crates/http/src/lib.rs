@@ -44,15 +44,16 @@ use bellwether_base::error::Error;
 use bellwether_node::Session;
 use dispatch::Dispatcher;
 use event_source::EventSource;
+/// Only for `bench/parts`.
+#[doc(hidden)]
+pub use handlers::keys::usage::part_end;
 use handlers::observe::health;
 pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;
 use reply::error::ApiError;
 use reply::memory::Budget;
 pub use reply::value::without_mark;
-/// Only for `bench/parts`.
-#[doc(hidden)]
-pub use reply::value::{parse_json, show};
+pub use reply::value::{excerpt, excerpts, parse_json, show};
 use request::{Shared, media};
 use routes::{Found, KEY_PREFIX};
 

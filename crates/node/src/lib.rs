@@ -93,8 +93,9 @@ pub use self::requests::SLOW_LOG_TARGET;
 pub use self::session::{Caller, Leadership, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
 pub use self::writes::formats::LogFormats;
+pub use bellwether_bolt::ReadAt;
 pub use bellwether_raft::ENGINE_LOG_TARGET;
-pub use bellwether_store::{BackupFile, HashCheck, Restored};
+pub use bellwether_store::{BackupFile, ChangePage, HashCheck, Later, Restored, RevisionTime, queue_of};
 
 /// A running node; clones share it.
 #[derive(Clone)]

@@ -73,9 +73,11 @@ mod range;
 mod read;
 mod rebuild;
 mod recent;
+mod relink;
 pub mod repair;
 mod reply;
 mod row;
+mod salvage;
 mod scan;
 mod scrub;
 mod snapshot;
@@ -107,7 +109,9 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 pub use alarms::{RaisedAlarm, grows};
-pub use backup::{BACKUP_VERSION, Backup, BackupFile, BackupSource, HashCheck, Restored};
+pub use backup::{
+    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, Later, Restored, RevisionTime,
+};
 pub use follow::HistoryReader;
 pub use found::{DamagedTable, FoundTable};
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
@@ -115,6 +119,7 @@ pub use leases::implicit_lease_id;
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
+pub use salvage::{LostRows, Salvaged, salvage};
 pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
 pub use timeline::{CLOCKS_DIFFER_MS, NoRevision, Present};
@@ -540,7 +545,7 @@ impl Store {
     /// The store as of its last flush, for backups.
     pub fn backup_source(&self) -> io::Result<BackupSource> {
         self.inner.shared.check()?;
-        Ok(BackupSource(self.inner.shared.state.read().view.clone()))
+        Ok(BackupSource { view: self.inner.shared.state.read().view.clone(), is_possibly_stale: false })
     }
 
     /// The store as of its last flush. Call [`Store::flush`] first to include all changes.

@@ -42,9 +42,14 @@ backup:
   claim: ""
   every: 1h
   keep: 24
+  # Also save every change, so that any moment can be restored.
+  follow: false
 
 # A file in backup.claim, from which `helm install` creates the cluster. It needs replicas=1.
+# After backup.follow, write "." for the whole claim.
 restore: ""
+# The time or the revision to restore, such as 2026-01-31T14:30:00Z. By default, the newest state.
+restoreAt: ""
 
 # Spread the members evenly over zones. Nodes without the label topology.kubernetes.io/zone then get none.
 spreadOverZones: false

@@ -1,12 +1,18 @@
 //! `bellwether du`: shows which keys fill the store.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
 
 use bellwether_base::size::size;
-use bellwether_client::encode_key;
+use bellwether_client::{Key, encode_key};
+use bellwether_http::part_end;
 
 use crate::cli::Failure;
+use crate::cli::backups::{self, FromArgs, Keys, Wanted};
+use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output;
 
@@ -14,10 +20,17 @@ use crate::cli::ui::output;
 const MIN_HISTORY_BYTES: u64 = 10_000;
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("at", |at| at.requires("from")))]
 pub struct Du {
     /// Show only keys with this prefix, such as app/
     #[arg(default_value = "")]
     prefix: String,
+
+    #[command(flatten)]
+    at: AtArgs,
+
+    #[command(flatten)]
+    from: FromArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -46,13 +59,12 @@ struct Part {
 
 impl Du {
     pub fn run(self) -> Result<(), Failure> {
-        let client = self.endpoints.client()?;
-        let path = match self.prefix.as_str() {
-            "" => "/v1/usage".to_owned(),
-            prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
+        let usage = match self.from.open(self.at.at, backups::History::Short)? {
+            Some(backup) => {
+                self.add_up(&backup.keys(Wanted { value: &|_| false, ..Wanted::prefix(&self.prefix) })?)
+            }
+            None => self.ask()?,
         };
-        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
-        let usage: Usage = serde_json::from_slice(&body).map_err(Failure::error)?;
         let line = |name: &str, keys: u64, bytes: u64| {
             [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
         };
@@ -74,5 +86,33 @@ impl Du {
             ));
         }
         Ok(())
+    }
+
+    fn ask(&self) -> Result<Usage, Failure> {
+        let client = self.endpoints.client()?;
+        let path = match self.prefix.as_str() {
+            "" => "/v1/usage".to_owned(),
+            prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
+        };
+        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
+        serde_json::from_slice(&body).map_err(Failure::error)
+    }
+
+    fn add_up(&self, keys: &Keys) -> Usage {
+        let mut sums = BTreeMap::<&[u8], (u64, u64)>::new();
+        for (key, value_bytes) in keys.sizes() {
+            let (keys, bytes) = sums.entry(&key[..part_end(key, self.prefix.len())]).or_default();
+            (*keys, *bytes) = (*keys + 1, *bytes + (key.len() + value_bytes) as u64);
+        }
+
+        let part = |(prefix, (keys, bytes))| Part {
+            prefix: Key::from(Bytes::copy_from_slice(prefix)).to_string(),
+            keys,
+            bytes,
+        };
+        let mut parts: Vec<Part> = sums.into_iter().map(part).collect();
+        parts.sort_by_key(|part| std::cmp::Reverse(part.bytes));
+        let bytes = parts.iter().map(|part| part.bytes).sum();
+        Usage { keys: keys.count() as u64, bytes, parts, history: None }
     }
 }

@@ -4,12 +4,15 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_client::{Client, Key, KeyRange, ReadOptions};
+use bellwether_client::{Key, ReadOptions};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
+use crate::cli::backups::{FromArgs, Wanted};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::ranges::is_place;
+use crate::cli::connect::source::{Pages, Selection, Source};
 use crate::cli::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
@@ -26,7 +29,8 @@ Examples:
   bellwether export app/ --format docker-env    print variables for `docker run --env-file`
 
 All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
-would not restore a name or a value. Leases are left out, so a key that had one stays forever after an import. \
+would not restore a name or a value. Locks and elections are left out. Only jsonl marks the keys that have a lease; \
+from another format, an import keeps them forever. \
 `bellwether snapshot save` saves everything, also the history.";
 
 #[derive(Debug, clap::Args)]
@@ -52,8 +56,15 @@ pub struct Export {
     #[arg(long)]
     flat: bool,
 
+    /// Leave out the keys that have a lease or a time to live
+    #[arg(long)]
+    skip_leased: bool,
+
     #[command(flatten)]
     at: AtArgs,
+
+    #[command(flatten)]
+    from: FromArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -61,8 +72,12 @@ pub struct Export {
 
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
-        let client = self.endpoints.client()?;
-        endpoints::run(Call::Read, self.export(&client))
+        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let selection = Selection { wanted: Wanted::prefix(&self.prefix), at: self.at, options };
+        let mut source = Source::open(&self.from, &self.endpoints, &selection)?;
+        endpoints::run(Call::Read, async {
+            self.export(source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?).await
+        })
     }
 
     fn format(&self) -> FileFormat {
@@ -70,19 +85,21 @@ impl Export {
         self.format.unwrap_or_else(by_name)
     }
 
-    async fn export(&self, client: &Client) -> Result<(), Failure> {
-        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
-        let options = self.at.apply(client, options).await?;
-        let mut pages = client.pages(&KeyRange::prefix(&self.prefix), &options).with_rows(PAGE_ROWS);
+    async fn export(&self, mut pages: Pages<'_>) -> Result<(), Failure> {
         let mut out = Out::open(self.file.as_deref())?;
         let (mut writer, mut text) = (Writer::new(self.format(), self.flat), String::new());
         let mut losses = Losses::new(self.format(), self.flat);
         let (mut count, mut leases, mut revision, mut bar) = (0, 0, 0, None);
-        while let Some(page) = pages.next().await? {
+        let (mut places, mut left_out) = (0, 0);
+        while let Some(mut page) = pages.next().await? {
             let bar = bar.get_or_insert_with(|| out.progress(page.count as u64));
+            bar.inc(page.entries.len() as u64);
+            places += page.entries.extract_if(.., |entry| is_place(entry)).count() as u64;
+            left_out +=
+                page.entries.extract_if(.., |entry| self.skip_leased && entry.lease.is_some()).count() as u64;
             for entry in &page.entries {
                 let name = self.name(&entry.key);
-                writer.add(&name, &entry.value, &mut text)?;
+                writer.add(&name, &entry.value, entry.lease, &mut text)?;
                 losses.check(&entry.key, &name, &entry.value);
                 leases += u64::from(entry.lease.is_some());
             }
@@ -90,7 +107,6 @@ impl Export {
             if self.format() == FileFormat::Jsonl || out.is_file() {
                 out.write(&mut text)?;
             }
-            bar.inc(page.entries.len() as u64);
             (count, revision) = (count + page.entries.len(), page.revision);
         }
         writer.end(&mut text);
@@ -100,8 +116,25 @@ impl Export {
         }
 
         losses.notes().iter().for_each(|loss| output::note(format_args!("note: {loss}")));
+        if places > 0 {
+            output::note(format_args!(
+                "note: left out, as places in the queue of a lock or an election: {}",
+                output::keys(places)
+            ));
+        }
+        if left_out > 0 {
+            output::note(format_args!("note: left out, because of a lease: {}", output::keys(left_out)));
+        }
         if leases > 0 {
-            output::note(format_args!("note: {leases} keys have a lease, which the export leaves out"));
+            output::note(match self.format() {
+                FileFormat::Jsonl => format!(
+                    "note: {leases} keys have a lease, so an import skips them unless it has --permanent"
+                ),
+                _ => format!(
+                    "note: {leases} keys have a lease, which the export leaves out, so an import would keep them forever. \
+                     Add --skip-leased, or use --format jsonl"
+                ),
+            });
         }
         if out.is_file() {
             self.note_flags_of_import();

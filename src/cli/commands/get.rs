@@ -1,10 +1,12 @@
 //! `bellwether get`: prints only the value on standard output, so that other programs can read it.
 
-use bellwether_client::{Client, Entry, KeyRange, KeyValue, Pages, ReadOptions, Value};
+use bellwether_client::{Client, Entry, KeyValue, Value};
 
 use crate::cli::Failure;
+use crate::cli::backups::Wanted;
 use crate::cli::connect::aside::Expiring;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
+use crate::cli::connect::source::{Pages, Source};
 use crate::cli::formats::PAGE_ROWS;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
@@ -13,6 +15,7 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether get config/ --prefix           print all keys below config/ with their values
   bellwether get name --at '1 hour ago'     print an earlier value
+  bellwether get name --from backup.db      print the value in a backup
   name=$(bellwether get name --raw)         use a text in a script, without its quotes";
 
 #[derive(Debug, clap::Args)]
@@ -43,26 +46,27 @@ pub struct Get {
 
 impl Get {
     pub fn run(self) -> Result<(), Failure> {
-        let client = self.endpoints.client()?;
         let format = if self.raw { Format::Raw } else { self.format.format() };
+        let wanted = Wanted { is_prefix: self.prefix, ..Wanted::key(&self.key) };
+        let selection = self.read.selection(wanted, format == Format::Raw && !self.prefix);
+        let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
+        let client = source.client();
         endpoints::run(Call::Read, async {
-            let options = ReadOptions { raw: format == Format::Raw, ..self.read.options(&client).await? };
             if self.prefix {
-                let pages = client.pages(&KeyRange::prefix(&self.key), &options).with_rows(PAGE_ROWS);
-                return print_all(&client, pages, format).await;
+                let pages = source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?;
+                return print_all(client.as_ref(), pages, format).await;
             }
-            let entry =
-                client.get(&self.key, &options).await?.ok_or_else(|| Failure::not_a_key(&self.key))?;
+            let entry = source.get(&selection).await?.ok_or_else(|| Failure::not_a_key(&self.key))?;
             output::bytes(&shown(&self.key, &entry, format))?;
             let mut expiring = Expiring::for_format(format);
             expiring.add(&self.key, entry.lease);
-            expiring.note(&client).await;
+            expiring.note(client.as_ref()).await;
             Ok(())
         })
     }
 }
 
-async fn print_all(client: &Client, mut pages: Pages, format: Format) -> Result<(), Failure> {
+async fn print_all(client: Option<&Client>, mut pages: Pages<'_>, format: Format) -> Result<(), Failure> {
     let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
     while let Some(page) = pages.next().await? {
         list.add(page.entries.iter().map(|entry| item(entry, format)))?;

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use bellwether_client::{KeyVersion, Value};
+use bellwether_client::{KeyVersion, ReadOptions, Value};
 use serde_json::value::RawValue;
 
 use crate::cli::Failure;
+use crate::cli::backups::{self, FromArgs};
+use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
@@ -35,6 +37,12 @@ pub struct History {
     before: Option<u64>,
 
     #[command(flatten)]
+    at: AtArgs,
+
+    #[command(flatten)]
+    from: FromArgs,
+
+    #[command(flatten)]
     format: FormatArgs,
 
     #[command(flatten)]
@@ -43,10 +51,9 @@ pub struct History {
 
 impl History {
     pub fn run(self) -> Result<(), Failure> {
-        let (client, limit) = (self.endpoints.client()?, usize::from(self.limit));
+        let limit = usize::from(self.limit);
         // One version more than the table has, to show what the last line changed.
-        let read = client.history(&self.key, limit + 1, self.before);
-        let found = endpoints::request(Call::Read, read)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let found = self.read(limit + 1)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
         let shown = &found.versions[..limit.min(found.versions.len())];
         let format = self.format.format();
         if format != Format::Table {
@@ -59,6 +66,18 @@ impl History {
             output::note(format_args!("For older versions, add --before {}", last.revision));
         }
         Ok(())
+    }
+
+    fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
+        if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
+            return backup.history(&self.key, limit, self.before);
+        }
+        let client = self.endpoints.client()?;
+        endpoints::run(Call::Read, async {
+            let last = self.at.apply(&client, ReadOptions::default()).await?.revision;
+            let before = self.before.into_iter().chain(last.map(|last| last.saturating_add(1))).min();
+            Ok(client.history(&self.key, limit, before).await?)
+        })
     }
 }
 

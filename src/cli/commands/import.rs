@@ -98,6 +98,10 @@ pub struct Import {
     #[arg(long, requires = "delete", conflicts_with = "etcd")]
     all: bool,
 
+    /// Also import the keys that had a lease, which then stay forever. Places of locks and elections are never imported
+    #[arg(long, conflicts_with = "etcd")]
+    permanent: bool,
+
     /// Leave keys that were changed after this revision, such as that of an export
     #[arg(long, value_name = "REVISION")]
     since: Option<u64>,
@@ -133,6 +137,12 @@ impl Import {
         let tally = endpoints::run(call, self.import(&client, &source, &names));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         output::done(tally)?;
+        if tally.ephemeral > 0 {
+            output::note(format_args!(
+                "note: left out, because they had a lease and would now stay forever: {}. --permanent imports them, except for locks and elections",
+                output::keys(tally.ephemeral)
+            ));
+        }
         if tally.lost_ttls > 0 {
             let (keys, removes) =
                 (output::keys(tally.lost_ttls), if self.dry_run { "would remove" } else { "has removed" });
@@ -182,7 +192,14 @@ impl Import {
     async fn import(&self, client: &Client, source: &Source, names: &Names) -> Result<Tally, Failure> {
         let bar = if self.dry_run { ProgressBar::hidden() } else { output::progress(names.count() as u64) };
         let options = WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() };
-        let writes = Writes { client, options, since: self.since, is_dry: self.dry_run, bar };
+        let writes = Writes {
+            client,
+            options,
+            since: self.since,
+            is_dry: self.dry_run,
+            takes_leased: self.permanent,
+            bar,
+        };
         let (writes, mut tally) = (&writes, Tally::default());
         let put = |batch: Result<_, Failure>| async move { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
@@ -266,8 +283,7 @@ mod tests {
 
     #[test]
     fn batches_have_as_many_keys_as_fit() {
-        let entry =
-            |bytes: usize| Entry { key: "a".into(), value: Value::string(&"x".repeat(bytes)), line: None };
+        let entry = |bytes: usize| Entry::new("a".into(), Value::string(&"x".repeat(bytes)), 1);
         let sizes = |entries: Vec<Entry>| -> Vec<usize> {
             batches(entries.into_iter().map(Ok)).map(|batch| batch.expect("entries").len()).collect()
         };

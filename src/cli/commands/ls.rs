@@ -4,13 +4,14 @@
 //! line, with the number of its keys. Once a page ends below a prefix, the next page begins behind this prefix.
 //! So a list costs one request for each 1000 keys that it shows, and one for each long prefix.
 
-use bellwether_client::{Client, KeyRange, KeyValue, Page, ReadOptions};
+use bellwether_client::{KeyValue, Page, Pages};
 use serde_json::json;
 
 use crate::cli::Failure;
+use crate::cli::backups::Wanted;
 use crate::cli::connect::aside::Expiring;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
-use crate::cli::connect::ranges;
+use crate::cli::connect::source::{Selection, Source};
 use crate::cli::formats::PAGE_ROWS;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
@@ -53,26 +54,31 @@ pub struct Ls {
 
 impl Ls {
     pub fn run(self) -> Result<(), Failure> {
-        let client = self.endpoints.client()?;
+        let keys_only = self.keys_only || self.format.format() == Format::Raw;
+        let is_listed = |key: &[u8]| self.all || !key[self.prefix.len()..].contains(&b'/');
+        let value = &|key: &[u8]| !keys_only && !self.count && is_listed(key);
+        let selection = self.read.selection(Wanted { value, ..Wanted::prefix(&self.prefix) }, false);
+        let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
-            let (range, options) = (KeyRange::prefix(&self.prefix), self.read.options(&client).await?);
             if self.count {
-                return output::line(ranges::count(&client, &range, &options).await?);
+                return output::line(source.count(&selection).await?);
             }
-            self.print(&client, &range, &options).await
+            self.print(&mut source, &selection, keys_only).await
         })
     }
 
-    async fn print(&self, client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<(), Failure> {
-        let format = self.format.format();
-        let keys_only = self.keys_only || format == Format::Raw;
-        let mut pages = client.pages(range, options);
-        if keys_only {
-            pages = pages.keys_only();
-        }
-        if self.all {
-            pages = pages.with_rows(PAGE_ROWS);
-        }
+    async fn print(
+        &self,
+        source: &mut Source,
+        selection: &Selection<'_>,
+        keys_only: bool,
+    ) -> Result<(), Failure> {
+        let (format, client) = (self.format.format(), source.client());
+        let shape = |pages: Pages| {
+            let pages = if keys_only { pages.keys_only() } else { pages };
+            if self.all { pages.with_rows(PAGE_ROWS) } else { pages }
+        };
+        let mut pages = source.pages(selection, shape).await?;
         let mut level = Level { depth: (!self.all).then_some(self.prefix.len()), open: None, left: 0 };
         let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
         while let Some(page) = pages.next().await? {
@@ -88,7 +94,7 @@ impl Ls {
             }
         }
         list.add(level.open.map(Item::Prefix).iter().map(|item| item.shown(format, keys_only)))?;
-        expiring.note(client).await;
+        expiring.note(client.as_ref()).await;
         list.end()
     }
 }

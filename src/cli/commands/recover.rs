@@ -73,17 +73,19 @@ impl Recover {
             newest.revision
         ))?;
         if !self.apply {
-            return output::line(format_args!(
+            output::line(format_args!(
                 "With --apply, the first node of a new cluster is created in {}, with this data",
                 config.data_dir.display()
-            ));
+            ))?;
+            return stopped::require_whole(newest);
         }
         let file = tempfile::tempfile_in(&temporary);
         let mut file = file.map_err(cannot("create a temporary file in", &temporary))?;
         stopped::write_backup((dir, newest), &mut file, &temporary).await?;
         let backup = BackupFile::open(file, false);
         let backup = backup.map_err(cannot("read a temporary file in", &temporary))?;
-        self.new.found(&config, &self.new.prepare(backup)?).await
+        self.new.found(&config, self.new.prepare(backup)?).await?;
+        stopped::require_whole(newest)
     }
 }
 

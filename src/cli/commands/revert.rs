@@ -1,12 +1,16 @@
-//! `bellwether revert`: gives a key, or all keys with a prefix, the value of an earlier time or revision.
+//! `bellwether revert`: gives a key, or all keys with a prefix, the value of an earlier time or revision,
+//! from the cluster's history or from a backup.
 
+mod from_backup;
 mod prefix;
 
-use bellwether_client::{Client, Condition, ReadOptions, Ttl, WriteOptions};
+use bellwether_client::{Client, Condition, Entry, ReadOptions, Ttl, Value, WriteOptions};
 use bellwether_http::at::At;
 
+use self::from_backup::FromBackup;
 use self::prefix::Reverting;
 use crate::cli::Failure;
+use crate::cli::backups::{FromArgs, History, Keys, Wanted};
 use crate::cli::child::Signals;
 use crate::cli::connect::aside;
 use crate::cli::connect::at::{self, AtArgs};
@@ -20,6 +24,8 @@ Examples:
   bellwether revert config/color 7          write the value of revision 7 again
   bellwether revert --prefix config/ --at '10 minutes ago'
                                             undo all changes below config/ since then
+  bellwether revert --prefix config/ --from backup.db
+                                            put config/ back as it is in a backup
 
 If the key did not exist at that revision, it is deleted. If somebody changes the key at the same time, nothing \
 is written, and the exit code is 4. A key with a time to live keeps it.
@@ -27,7 +33,7 @@ is written, and the exit code is 4. A key with a time to live keeps it.
 With --prefix, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
 somebody changes it after the preview; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
-transaction, and the preview says if there are more.";
+transaction (from a backup, 100 or 512 KiB), and the preview says if there are more.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -42,6 +48,9 @@ pub struct Revert {
 
     #[command(flatten)]
     at: AtArgs,
+
+    #[command(flatten)]
+    from: FromArgs,
 
     /// Revert all keys that begin with KEY
     #[arg(long)]
@@ -67,21 +76,57 @@ pub struct Revert {
     endpoints: Endpoints,
 }
 
+/// The state that one key gets back.
+struct Earlier {
+    /// `None` if the key did not exist.
+    value: Option<Value>,
+    had_ttl: bool,
+    /// For the report: when it did not exist, and the revision of its value.
+    when: String,
+    revision: u64,
+}
+
+impl Earlier {
+    fn in_backup(mut keys: Keys) -> Result<Self, Failure> {
+        let (old, revision) = (keys.next_raw()?, keys.revision);
+        let had_ttl = old.as_ref().is_some_and(|old| old.lease.is_some());
+        Ok(Self {
+            value: old.map(|old| old.value),
+            had_ttl,
+            when: format!("at revision {revision}"),
+            revision,
+        })
+    }
+}
+
+/// The options with which the stored bytes come back unchanged.
+fn newest() -> ReadOptions {
+    ReadOptions { linearizable: true, raw: true, ..ReadOptions::default() }
+}
+
 impl Revert {
     pub fn run(self) -> Result<(), Failure> {
         if self.prefix {
             return self.revert_prefix();
         }
         let client = self.endpoints.client()?;
-        output::done(endpoints::run(Call::Write, self.revert(&client))?)
+        let backup = self.read_backup(Wanted::key(&self.key))?;
+        output::done(endpoints::run(Call::Write, self.revert(&client, backup))?)
+    }
+
+    fn at(&self) -> Option<At> {
+        self.at.at.or(self.revision.map(At::Revision))
+    }
+
+    fn read_backup(&self, wanted: Wanted<'_>) -> Result<Option<Keys>, Failure> {
+        self.from.open(self.at(), History::Short)?.map(|backup| backup.keys(wanted)).transpose()
     }
 
     fn revert_prefix(&self) -> Result<(), Failure> {
-        let Some(at) = self.at.at.or(self.revision.map(At::Revision)) else {
-            return Err(
-                Failure::usage("--prefix needs a time or a revision").hint("add --at '10 minutes ago'")
-            );
-        };
+        if self.at().is_none() && self.from.from.is_none() {
+            return Err(Failure::usage("--prefix needs a time or a revision")
+                .hint("add --at '10 minutes ago', or --from BACKUP"));
+        }
         // An empty prefix may come from a variable that a script has forgotten to set.
         if self.key.is_empty() != self.all {
             let message =
@@ -92,43 +137,35 @@ impl Revert {
         }
 
         let client = self.endpoints.client()?;
+        let backup = self.read_backup(Wanted::prefix(&self.key))?;
+        let reverting = |revision| Reverting { revision, is_dry: self.dry_run, is_confirmed: self.yes };
         endpoints::run_to_the_end(async {
             let mut signals = Signals::ending()?;
-            let finding = at::find(&client, at, ReadOptions::default().timeout);
+            if let Some(old) = backup {
+                return reverting(old.revision)
+                    .run(FromBackup::new(client, &self.key, old, self.since), &mut signals)
+                    .await;
+            }
+            let finding =
+                at::find(&client, self.at().expect("checked above"), ReadOptions::default().timeout);
             let revision = endpoints::until_end(&mut signals, Call::Read, finding).await?;
-            let reverting = Reverting { revision, is_dry: self.dry_run, is_confirmed: self.yes };
-            reverting.run(client.preview_revert(&self.key, revision, self.since), &mut signals).await
+            reverting(revision)
+                .run(client.preview_revert(&self.key, revision, self.since), &mut signals)
+                .await
         })
     }
 
-    /// Returns a sentence about what was done.
-    async fn revert(&self, client: &Client) -> Result<String, Failure> {
-        let key = &self.key;
-        // The stored bytes come back unchanged.
-        let newest = ReadOptions { linearizable: true, raw: true, ..ReadOptions::default() };
-        let named = self.at.apply(client, newest.clone()).await?.revision.or(self.revision);
-        let present = client.get(key, &newest).await?;
-        let revision = match (named, &present) {
+    /// Reads the key's earlier state from the cluster.
+    async fn earlier(&self, client: &Client, present: Option<&Entry>) -> Result<Earlier, Failure> {
+        let named = self.at.apply(client, newest()).await?.revision.or(self.revision);
+        let revision = match (named, present) {
             (Some(revision), _) => revision,
             (None, Some(present)) => present.revision.unwrap_or_default() - 1,
             (None, None) => self.before_deletion(client).await?,
         };
-        let old = client.get(key, &ReadOptions { revision: Some(revision), ..newest }).await?;
-        let options = WriteOptions {
-            condition: present.as_ref().map_or(Condition::IfAbsent, |present| {
-                // No key has revision 0.
-                Condition::IfMatch(present.revision.unwrap_or_default())
-            }),
-            ..WriteOptions::default()
-        };
-        let shown = output::cell(key);
-        let has_ttl_at = async |revision: u64| aside::had_ttl(client, key, revision + 1).await;
-        let loses_lease = old.is_some()
-            && has_ttl_at(revision).await
-            && match present.as_ref().and_then(|present| present.revision) {
-                Some(present) => !has_ttl_at(present).await,
-                None => true,
-            };
+        let old = client.get(&self.key, &ReadOptions { revision: Some(revision), ..newest() }).await?;
+        let had_ttl = old.is_some() && aside::had_ttl(client, &self.key, revision + 1).await;
+
         // The revision before the last change is mostly that of another key, which `history` does not list.
         let (when, revision) = match named {
             Some(named) => (format!("at revision {named}"), named),
@@ -137,18 +174,42 @@ impl Revert {
                 old.as_ref().and_then(|old| old.revision).unwrap_or(revision),
             ),
         };
+        Ok(Earlier { value: old.map(|old| old.value), had_ttl, when, revision })
+    }
+
+    /// Returns a sentence about what was done.
+    async fn revert(&self, client: &Client, backup: Option<Keys>) -> Result<String, Failure> {
+        let key = &self.key;
+        let present = client.get(key, &newest()).await?;
+        let Earlier { value: old, had_ttl, when, revision } = match backup {
+            Some(keys) => Earlier::in_backup(keys)?,
+            None => self.earlier(client, present.as_ref()).await?,
+        };
+        let options = WriteOptions {
+            condition: present.as_ref().map_or(Condition::IfAbsent, |present| {
+                // No key has revision 0.
+                Condition::IfMatch(present.revision.unwrap_or_default())
+            }),
+            ..WriteOptions::default()
+        };
+        let shown = output::cell(key);
+        let loses_lease = had_ttl
+            && match present.as_ref().and_then(|present| present.revision) {
+                Some(present) => !aside::had_ttl(client, key, present + 1).await,
+                None => true,
+            };
         match (old, present) {
             (None, None) => Err(Failure::not_a_key(key)),
             (None, Some(_)) => {
                 client.delete(key, &options).await?;
                 Ok(format!("{shown} was deleted, because it did not exist {when}"))
             }
-            (Some(old), Some(present)) if old.value == present.value => {
+            (Some(old), Some(present)) if old.as_bytes() == present.value.as_bytes() => {
                 Ok(format!("{shown} already has its value of revision {revision}"))
             }
             (Some(old), present) => {
                 let ttl = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
-                client.put(key, old.value, &WriteOptions { ttl, ..options }).await?;
+                client.put(key, old, &WriteOptions { ttl, ..options }).await?;
                 if loses_lease {
                     output::note(aside::removed_ttl(key));
                 }

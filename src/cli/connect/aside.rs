@@ -74,8 +74,10 @@ impl Expiring {
         }
     }
 
-    pub async fn note(self, client: &Client) {
-        let leases = join_all(self.first.iter().map(|(_, lease)| read(client.lease(*lease)))).await;
+    /// Without a client, as for a backup, the time that is left is not known.
+    pub async fn note(self, client: Option<&Client>) {
+        let leases =
+            join_all(self.first.iter().map(async |(_, lease)| read(client?.lease(*lease)).await)).await;
         for ((key, id), lease) in self.first.iter().zip(leases) {
             output::note(match lease.flatten() {
                 Some(lease) => {

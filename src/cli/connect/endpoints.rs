@@ -13,9 +13,11 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::cli::backups::{FromArgs, Wanted};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::context::{Context, Logins, nodes_of_up};
+use crate::cli::connect::source::Selection;
 use crate::cli::ui::help::CONNECTION;
 use crate::cli::ui::{complete, findings, input, suggestions};
 use crate::cli::{Exit, Failure};
@@ -205,11 +207,11 @@ fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
 #[derive(Debug, clap::Args)]
 pub struct ReadArgs {
     /// Read the newest state: it includes every write that was acknowledged before the read began
-    #[arg(long)]
+    #[arg(long, conflicts_with = "from")]
     linearizable: bool,
 
     /// Wait until the node has reached this revision
-    #[arg(long, value_name = "REVISION")]
+    #[arg(long, value_name = "REVISION", conflicts_with = "from")]
     min_revision: Option<u64>,
 
     /// Read the state at this revision, as far back as the history goes
@@ -219,21 +221,25 @@ pub struct ReadArgs {
     #[command(flatten)]
     at: AtArgs,
 
+    #[command(flatten)]
+    pub from: FromArgs,
+
     /// How long to wait for the reply, such as 500ms or 5s
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     timeout: Duration,
 }
 
 impl ReadArgs {
-    pub async fn options(&self, client: &Client) -> Result<ReadOptions, Failure> {
+    pub fn selection<'a>(&self, wanted: Wanted<'a>, raw: bool) -> Selection<'a> {
         let options = ReadOptions {
             linearizable: self.linearizable,
             min_revision: self.min_revision,
             revision: self.revision,
             timeout: self.timeout,
+            raw,
             ..ReadOptions::default()
         };
-        self.at.apply(client, options).await
+        Selection { wanted, at: self.at, options }
     }
 }
 

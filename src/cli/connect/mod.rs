@@ -8,3 +8,4 @@ pub mod every_member;
 pub mod follow;
 pub mod grpc;
 pub mod ranges;
+pub mod source;

@@ -1,9 +1,14 @@
 //! Reads of whole ranges.
 
-use bellwether_client::{Client, Error, KeyRange, ReadOptions};
+use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
 
 /// The number of keys in a range.
 pub async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<u64, Error> {
     let page = client.pages(range, options).with_rows(1).keys_only().next().await?;
     Ok(page.map_or(0, |page| page.count as u64))
+}
+
+/// Whether the key is a place in the queue of a lock or an election. It says who works now, and is no data.
+pub fn is_place(entry: &KeyValue) -> bool {
+    entry.lease.is_some_and(|lease| bellwether_node::queue_of(entry.key.as_bytes(), lease.number()).is_some())
 }

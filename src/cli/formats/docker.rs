@@ -29,7 +29,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, String> {
     let statements = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
     let entry = |(line, text): (usize, &str)| match text.split_once('=') {
         Some((name, value)) if !name.is_empty() && !name.contains(char::is_whitespace) => {
-            Ok(Entry { key: name.to_owned(), value: typed(value), line: Some(line) })
+            Ok(Entry::new(name.to_owned(), typed(value), line))
         }
         _ => Err(format!("line {line}: expected NAME=value")),
     };

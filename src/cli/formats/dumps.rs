@@ -89,7 +89,10 @@ fn entry(row: &Json, line: Option<usize>) -> Result<Entry, String> {
     };
     // Both stores leave an empty value out.
     let value = field(["value", "Value"]).map(|value| decoded(value, "value")).transpose()?;
-    Ok(Entry { key, value: Value::bytes(value.unwrap_or_default()), line })
+    // etcd leaves out the lease 0, and Consul a missing session.
+    let is_leased =
+        field(["lease", "Session"]).is_some_and(|lease| *lease != 0 && *lease != "0" && *lease != "");
+    Ok(Entry { key, value: Value::bytes(value.unwrap_or_default()), line, is_leased })
 }
 
 #[cfg(test)]

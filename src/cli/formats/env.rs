@@ -71,7 +71,7 @@ pub fn read(text: &str) -> Result<Vec<Entry>, String> {
                 return Err(format!("line {line}: expected NAME=value"));
             }
             let value = read_value(value).map_err(|why| format!("line {line}: {why}"))?;
-            entries.push(Entry { key: name.to_owned(), value: value.0, line: Some(line) });
+            entries.push(Entry::new(name.to_owned(), value.0, line));
             after = value.1;
         }
         line += rest[..rest.len() - after.len()].matches('\n').count();

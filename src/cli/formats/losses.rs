@@ -54,7 +54,7 @@ impl Losses {
         }
 
         let (mut writer, mut text) = (Writer::new(self.format, self.is_flat), String::new());
-        let written = writer.add(name, value, &mut text);
+        let written = writer.add(name, value, None, &mut text);
         writer.end(&mut text);
         let (Ok(()), Ok(entries)) = (written, read(self.format, &text, self.is_flat)) else {
             return vec![Loss::Refused];

@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 use std::path::Path;
 
-use bellwether_client::{Key, KeyValue, Value};
+use bellwether_client::{Key, KeyValue, LeaseId, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
@@ -100,9 +100,15 @@ impl Writer {
     }
 
     /// Adds a key with its name in the file.
-    pub fn add(&mut self, name: &Key, value: &Value, text: &mut String) -> Result<(), Failure> {
+    pub fn add(
+        &mut self,
+        name: &Key,
+        value: &Value,
+        lease: Option<LeaseId>,
+        text: &mut String,
+    ) -> Result<(), Failure> {
         match self {
-            Self::Lines => text.push_str(&to_line(name, value)),
+            Self::Lines => text.push_str(&to_line(name, value, lease)),
             Self::Nested(nested) => {
                 let (name, json) = as_text(name, value)?;
                 nested.add(name, &json, text)?;
@@ -135,13 +141,14 @@ impl Writer {
     }
 }
 
-fn to_line(name: &Key, value: &Value) -> String {
+fn to_line(name: &Key, value: &Value, lease: Option<LeaseId>) -> String {
     let fields = match value {
         // As a text, the value keeps its line ends.
         Value::Json(json) if json.contains(['\n', '\r']) => Value::bytes(json.clone()).to_fields(),
         value => value.to_fields(),
     };
-    format!("{{{},{fields}}}\n", name.to_fields())
+    let lease = lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default();
+    format!("{{{},{fields}{lease}}}\n", name.to_fields())
 }
 
 /// The key, and its value as JSON.
@@ -168,6 +175,14 @@ pub struct Entry {
     pub value: Value,
     /// The line of the file, if the format tells.
     pub line: Option<usize>,
+    /// Whether the file says that the key had a lease.
+    pub is_leased: bool,
+}
+
+impl Entry {
+    pub fn new(key: String, value: Value, line: usize) -> Self {
+        Self { key, value, line: Some(line), is_leased: false }
+    }
 }
 
 /// The text of a file. An error names the line and the encoding.
@@ -274,7 +289,7 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
         Err(syntax) => json::cause(text, &syntax),
     })?;
     let key = read.key.as_str().ok_or("only clients of etcd can write a key that is not text")?;
-    Ok(Some(Entry { key: key.to_owned(), value: read.value, line: Some(line) }))
+    Ok(Some(Entry { is_leased: read.lease.is_some(), ..Entry::new(key.to_owned(), read.value, line) }))
 }
 
 /// The JSON value of a text without quotes, as in YAML: numbers, `true`, `false` and `null` stand for
@@ -320,7 +335,7 @@ mod tests {
     fn write(format: FileFormat, is_flat: bool, keys: &BTreeMap<String, Value>) -> Result<String, Failure> {
         let (mut writer, mut text) = (Writer::new(format, is_flat), String::new());
         for (key, value) in keys {
-            writer.add(&Key::from(key.as_str()), value, &mut text)?;
+            writer.add(&Key::from(key.as_str()), value, None, &mut text)?;
         }
         writer.end(&mut text);
         Ok(text)

@@ -173,7 +173,7 @@ pub fn twice(name: &str, first_line: usize) -> String {
 pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, String> {
     let (mut entries, mut objects) = (Vec::new(), vec![(String::new(), super::json::check(json)?)]);
     let mut add = |key: String, value: &str, line: usize| {
-        entries.push(Entry { key, value: Value::Json(value.to_owned()), line: Some(line) });
+        entries.push(Entry::new(key, Value::Json(value.to_owned()), line));
     };
     while let Some((prefix, object)) = objects.pop() {
         let line = lines.find(json, object);

@@ -88,7 +88,7 @@ pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
         if let Some(first) = names.insert(key.clone(), number) {
             return Err(at_line(&twice(&key, first)));
         }
-        entries.push(Entry { key, value: typed(&value), line: Some(number) });
+        entries.push(Entry::new(key, typed(&value), number));
     }
     match chosen {
         Some(number) if number > documents => Err(no_such_document(number, documents)),

@@ -1,7 +1,7 @@
 //! The first node of a new cluster, which `snapshot restore` and `recover` make from a backup.
 
-use std::fs::File;
 use std::path::Path;
+use std::time::SystemTime;
 
 use crate::cli::connect::endpoints::ROOT;
 use crate::cli::local::settings;
@@ -11,7 +11,7 @@ use crate::cli::{Failure, cannot};
 use bellwether_base::env::World;
 use bellwether_node::config::{Config, WrittenSettings};
 use bellwether_node::session::password_hash;
-use bellwether_node::{BackupFile, REVISIONS_AHEAD, Restored};
+use bellwether_node::{BackupFile, REVISIONS_AHEAD, ReadAt, Restored};
 
 /// The settings of the packaged service, and the directory that its unit gives it unless they name another.
 const SERVICE_CONFIG: &str = "/etc/bellwether/node.toml";
@@ -21,9 +21,9 @@ const SERVICE_DATA_DIR: &str = "/var/lib/bellwether/data";
 #[derive(Debug, clap::Args)]
 pub struct Restore {
     /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
-    /// than the backup
-    #[arg(long, value_name = "N", default_value_t = REVISIONS_AHEAD)]
-    bump_revision: u64,
+    /// than the backup [default: up to the microseconds since 1970, which is above those of earlier restores]
+    #[arg(long, value_name = "N")]
+    bump_revision: Option<u64>,
 
     /// Give the user root a new password, which is read from the terminal or from standard input. All other users,
     /// and authentication itself, stay as they are
@@ -66,8 +66,14 @@ impl Restore {
         Ok(config)
     }
 
-    /// Asks for root's new password, if it is to be reset.
-    pub fn prepare(&self, backup: BackupFile<File>) -> Result<BackupFile<File>, Failure> {
+    /// Chooses the first revision, and asks for root's new password, if it is to be reset.
+    pub fn prepare<R: ReadAt>(&self, mut backup: BackupFile<R>) -> Result<BackupFile<R>, Failure> {
+        // No cluster makes a million revisions a second. So this is above every revision, and every fencing token,
+        // of a cluster that was restored earlier, also from the same backup.
+        if self.bump_revision.is_none() {
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            backup = backup.beginning_at(now.as_micros().try_into().unwrap_or(0));
+        }
         if !self.reset_root_password {
             return Ok(backup);
         }
@@ -78,10 +84,22 @@ impl Restore {
     }
 
     /// Creates the new node's directory, and prints what it contains.
-    pub async fn found(&self, config: &Config, backup: &BackupFile<File>) -> Result<(), Failure> {
+    pub async fn found<R: ReadAt + Sync>(
+        &self,
+        config: &Config,
+        backup: BackupFile<R>,
+    ) -> Result<(), Failure> {
         let dir = &config.data_dir;
         let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
-        let restored = bellwether_node::found_with(config, &world, backup, self.bump_revision).await;
+        let restored = bellwether_node::found_with(
+            config,
+            &world,
+            &backup,
+            self.bump_revision.unwrap_or(REVISIONS_AHEAD),
+        )
+        .await;
+        // Its bar goes before anything is printed.
+        drop(backup);
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;
         let others = match config.peers.is_empty() || config.joins {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::cli::ui::output;
-use crate::cli::{Failure, cannot};
+use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::env::Workers;
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_node::Survivor;
@@ -89,6 +89,16 @@ pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), 
         )),
     }
     Ok(())
+}
+
+/// The end of a command that has used this node's data. A script must not take a salvage for a whole copy.
+pub fn require_whole(node: &Survivor) -> Result<(), Failure> {
+    if !node.has_gaps {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::DataLost, "a part of the data is lost, as listed above").hint(
+        "the rest can be used. With a backup, `bellwether revert KEY --from BACKUP` brings single keys back",
+    ))
 }
 
 /// Writes a backup of a node's data. `name` is the file's name in errors.

@@ -24,6 +24,8 @@ pub enum Exit {
     Authentication = 7,
     /// The directory of a single node was taken away while it ran.
     DirectoryLost = 8,
+    /// The command has done its work, but on data of which a part is lost.
+    DataLost = 9,
     /// 128 and the number of the signal, as shells have it.
     Interrupted = 130,
     Terminated = 143,

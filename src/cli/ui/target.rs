@@ -62,7 +62,7 @@ impl Target {
         if let (Self::Whole { file, .. }, Ok(known)) = (&target, fs::metadata(path)) {
             // Only root may change the owner. For other users, the file has their name after this.
             let _ = fchown(file.as_file(), Some(known.uid()), Some(known.gid()));
-            file.as_file().set_permissions(known.permissions())?;
+            set_permissions(file.as_file(), known.permissions())?;
         }
         Ok(target)
     }
@@ -71,7 +71,7 @@ impl Target {
     pub fn open_private(path: &Path) -> io::Result<Self> {
         let target = Self::of_file(path, PRIVATE)?;
         if let Ok(old) = File::open(path) {
-            old.set_permissions(Permissions::from_mode(PRIVATE))?;
+            set_permissions(&old, Permissions::from_mode(PRIVATE))?;
         }
         Ok(target)
     }
@@ -134,6 +134,14 @@ impl Target {
         sync_directory_of(&path);
         Ok(())
     }
+}
+
+/// Some shares refuse `chmod`, and give all files the same permissions. That is an error only if the file would be
+/// open to more users than it should.
+fn set_permissions(file: &File, wanted: Permissions) -> io::Result<()> {
+    const OTHERS: u32 = 0o077;
+    let is_narrow_enough = file.metadata()?.mode() & OTHERS & !wanted.mode() == 0;
+    file.set_permissions(wanted).or_else(|error| if is_narrow_enough { Ok(()) } else { Err(error) })
 }
 
 /// Copies `new` into `old`. If the disk is full, `old` keeps its content, because the part by which it grows is

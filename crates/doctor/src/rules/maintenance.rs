@@ -167,6 +167,23 @@ pub fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
+/// After a day, the backup is taken to be turned off on purpose. A member that is not examined may be the one that
+/// sends the changes.
+pub fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
+    const LATE_SECONDS: u64 = 300;
+    let lag = cluster.nodes.iter().filter_map(|facts| facts.backup_lag_seconds).min()?;
+    let are_all_examined = cluster.nodes.iter().all(|facts| facts.members.len() <= cluster.nodes.len());
+    (are_all_examined && (LATE_SECONDS..DAY_SECONDS).contains(&lag)).then(|| Finding {
+        severity: Severity::Warning,
+        cause: Cause::Backup,
+        nodes: Vec::new(),
+        title: "The continuous backup has stopped.".to_owned(),
+        evidence: format!("It last had all changes {} ago.", words::span(lag)),
+        advice: "Start `snapshot save --follow` again, or read its messages if it still runs.".to_owned(),
+        command: cluster.command("snapshot save \"backup-$(date +%Y%m%d-%H%M%S).db\""),
+    })
+}
+
 /// A cluster without any backup gets the same time as one that made a backup at its start.
 pub fn backup(cluster: &Cluster<'_>) -> Option<Finding> {
     let uptime =

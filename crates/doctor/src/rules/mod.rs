@@ -53,6 +53,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));
+    findings.extend(maintenance::continuous_backup(cluster));
 
     // These are effects on one node, which are worth a finding only if their cause is unknown.
     findings.extend(lag::lagging(cluster, &findings));

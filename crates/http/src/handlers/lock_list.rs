@@ -62,8 +62,10 @@ impl ListedLock {
 /// The name of the lock, and the contender. `None` for any other key below the prefix.
 fn contender_of(session: &Session, kv: &KeyValue) -> Option<(String, Contender)> {
     let rest = kv.key.strip_prefix(PREFIX)?;
-    let name = show_key(&rest[..rest.iter().rposition(|byte| *byte == b'/')?]).0.into_owned();
-    let lease = LeaseId::of_key(kv)?;
+    let slash = rest.iter().rposition(|byte| *byte == b'/')?;
+    let name = show_key(&rest[..slash]).0.into_owned();
+    // A place that was copied without its lease holds the lock, too, and for ever.
+    let lease = LeaseId::of_key(kv).or_else(|| std::str::from_utf8(&rest[slash + 1..]).ok()?.parse().ok())?;
     let holder = Holder::of(session, kv);
     Some((name, Contender { lease, fencing_token: kv.create_revision, value: excerpt(&kv.value), holder }))
 }

@@ -24,7 +24,7 @@ use bellwether_node::session::Session;
 pub const REVISION: HeaderName = HeaderName::from_static("x-bellwether-revision");
 const TERM: HeaderName = HeaderName::from_static("x-bellwether-term");
 const LEADER: HeaderName = HeaderName::from_static("x-bellwether-leader");
-const MAY_BE_OLDER: HeaderName = HeaderName::from_static("x-bellwether-may-be-older");
+pub const MAY_BE_OLDER: HeaderName = HeaderName::from_static("x-bellwether-may-be-older");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub const OCTETS: &str = "application/octet-stream";
 /// The capacity of a small reply's buffer, which then grows once at most.

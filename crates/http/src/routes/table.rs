@@ -357,6 +357,12 @@ routes! { |request, body, scrape|
         Schema::default().or_bytes(),
         Box::pin(snapshot::get(request)).await;
 
+    SnapshotChanges: GET "/v1/snapshot/changes" [SINCE, TIMEOUT],
+        root("the changes since a revision, for a continuous backup"),
+        PLAIN,
+        Schema::default().or_bytes(),
+        Box::pin(snapshot::changes(request)).await;
+
     StateHash: GET "/v1/state-hash" [],
         root("a hash of all data of the node"),
         ANY_QUERY,

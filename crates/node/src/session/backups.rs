@@ -1,4 +1,4 @@
-//! Backups that a client downloads, and can resume after a broken connection.
+//! Backups that a client downloads, and can resume after a broken connection, and the changes that continue them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,13 +9,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::requests::Kind;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, BackupSource, ReadError};
+use bellwether_store::{Access, BackupSource, ChangePage, HistoryReader, Pace, PageLimit, ReadError};
 
 use super::{ReadOptions, Session};
 
@@ -28,21 +29,56 @@ const KEPT: Duration = Duration::from_secs(60);
 const PAUSE_PER_WRITE: Duration = Duration::from_micros(500);
 const MAX_PAUSE: Duration = Duration::from_millis(20);
 
-/// The sources of the backups that can be resumed, by their tags.
+/// How long the changes after a page are kept from compaction. A continuous backup asks again within a second.
+const POSITION_KEPT: Duration = Duration::from_secs(5);
+/// A page of changes ends after this many bytes, and is read in steps that take some hundred microseconds.
+const PAGE_BYTES: usize = 4 << 20;
+const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
+
+type Position = Mutex<Option<HistoryReader>>;
+
 #[derive(Default)]
-pub struct Backups(Mutex<BTreeMap<u64, Weak<BackupSource>>>);
+pub struct Backups {
+    /// The sources of the backups that can be resumed, by their tags.
+    sources: Mutex<BTreeMap<u64, Weak<BackupSource>>>,
+    /// The ends of the last pages of changes.
+    positions: Mutex<BTreeMap<Revision, Weak<Position>>>,
+    /// When the last page was sent that had all changes.
+    followed_at: Mutex<Option<Instant>>,
+}
 
 impl Backups {
     fn find(&self, tag: u64) -> Option<Arc<BackupSource>> {
-        self.0.lock().get(&tag)?.upgrade()
+        self.sources.lock().get(&tag)?.upgrade()
     }
 
     fn add(&self, source: &Arc<BackupSource>) -> u64 {
         let tag = rng().random();
-        let mut known = self.0.lock();
+        let mut known = self.sources.lock();
         known.retain(|_, source| source.strong_count() > 0);
         known.insert(tag, Arc::downgrade(source));
         tag
+    }
+
+    fn take_position(&self, revision: Revision) -> Option<HistoryReader> {
+        self.positions.lock().remove(&revision)?.upgrade()?.lock().take()
+    }
+
+    /// Without this, a compaction up to the newest revision would tear a gap into a continuous backup.
+    fn keep_position(&self, reader: HistoryReader) {
+        let (revision, position) = (reader.revision(), Arc::new(Mutex::new(Some(reader))));
+        let mut known = self.positions.lock();
+        known.retain(|_, position| position.strong_count() > 0);
+        known.insert(revision, Arc::downgrade(&position));
+        tokio::spawn(async move {
+            tokio::time::sleep(POSITION_KEPT).await;
+            drop(position);
+        });
+    }
+
+    /// The time since a continuous backup last had all changes from this node.
+    pub fn lag(&self) -> Option<Duration> {
+        self.followed_at.lock().map(|at| at.elapsed())
     }
 }
 
@@ -64,6 +100,8 @@ pub struct BackupParts {
     pub from: u64,
     /// The size of the whole backup.
     pub bytes: u64,
+    /// Whether this node had no contact with a leader, so that the backup may lack acknowledged writes.
+    pub is_possibly_stale: bool,
     /// The bytes that have not been returned yet.
     left: u64,
     steps: Steps<io::Result<Option<Bytes>>>,
@@ -87,7 +125,7 @@ impl BackupParts {
         if let Some(part) = &part {
             // A sender that knows the size does not ask again after the last part.
             self.left = self.left.saturating_sub(part.len() as u64);
-            if self.left == 0 {
+            if self.left == 0 && !self.is_possibly_stale {
                 let node = self.session.node();
                 node.last_backup.note(&node.world);
             }
@@ -105,21 +143,67 @@ impl Session {
         tracked.finish_with(self.begin_backup(node, rest).await)
     }
 
+    /// The changes after the revision `since`, for a continuous backup. If this store does not have them all, or
+    /// without `since`, the page is empty and stands at the newest revision.
+    pub async fn backup_changes(
+        &self,
+        since: Option<Revision>,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<ChangePage> {
+        let mut tracked = self.track_long("backup", Kind::Access);
+        let node = tracked.authorize(Access::Root)?;
+        tracked.finish_with(self.read_changes(node, since, pace, timeout).await)
+    }
+
+    async fn read_changes(
+        &self,
+        node: &crate::Shared,
+        since: Option<Revision>,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<ChangePage> {
+        // The clock comes first, so that every write that was acknowledged by that time is applied here.
+        let now_ms = node.world.clock.now_ms();
+        self.readable(ReadOptions::newest(false, timeout)).await?;
+        let (store, backups, newest) = (&node.store, &node.backups, node.store.revision());
+        let continued = |since| backups.take_position(since).or_else(|| store.follow_after(since).ok());
+        let continued = since.filter(|since| *since <= newest).and_then(continued);
+        let mut reader = continued.unwrap_or_else(|| store.follow());
+
+        let (mut page, mut bytes) = (ChangePage::at(reader.revision()), 0);
+        while page.last < newest && bytes < PAGE_BYTES {
+            pace.next_step().await;
+            bytes += page.add(reader.read(STEP).map_err(|error| error.at(since))?);
+            reader.move_to(page.last);
+        }
+        backups.keep_position(reader);
+
+        let is_complete = page.last >= newest;
+        page.finish(store, is_complete.then_some(now_ms));
+        if is_complete {
+            *backups.followed_at.lock() = Some(Instant::now());
+        }
+        Ok(page)
+    }
+
     async fn begin_backup(&self, node: &crate::Shared, rest: Option<Rest>) -> Result<BackupParts> {
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, Rest { tag, from }) = match known {
             Some(known) => known,
             None => {
-                // Ignore a missing leader: a node that is left alone needs a backup most of all.
-                let _ = self.readable(ReadOptions::newest(false, node.config.request_timeout)).await;
+                // A missing leader is no error: a node that is left alone needs a backup most of all.
+                let confirmed = self.readable(ReadOptions::newest(false, node.config.request_timeout)).await;
                 self.require_running()?.consensus.flush().await.map_err(failed)?;
-                let source = Arc::new(node.store.backup_source().map_err(failed)?);
+                let mut source = node.store.backup_source().map_err(failed)?;
+                source.is_possibly_stale = confirmed.is_err();
+                let source = Arc::new(source);
                 let tag = node.backups.add(&source);
                 (source, Rest { tag, from: 0 })
             }
         };
         let (on_its_way, ended) = oneshot::channel();
-        let kept = source.clone();
+        let (kept, is_possibly_stale) = (source.clone(), source.is_possibly_stale);
         tokio::spawn(async move {
             // The sender sends nothing. It is dropped together with the backup.
             let _ = ended.await;
@@ -142,6 +226,7 @@ impl Session {
             tag,
             from,
             bytes: backup.bytes(),
+            is_possibly_stale,
             left: backup.bytes() - from,
             steps: workers.steps_in_background("backup", move || backup.next_chunk()),
             session: self.clone(),

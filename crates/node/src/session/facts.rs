@@ -170,6 +170,7 @@ impl Session {
                 .last_backup
                 .time_ms()
                 .map(|then| node.world.clock.now_ms().saturating_sub(then) / 1000),
+            backup_lag_seconds: node.backups.lag().map(|lag| lag.as_secs()),
             audit_error: node.requests.audit_error(),
             audit_records_lost: node.requests.lost_records(),
             ..Facts::default()

@@ -45,11 +45,22 @@ impl RaftServer {
             return Err(Status::failed_precondition(format!("it has not applied log entry {at_least} yet")));
         }
 
+        // A leader keeps the entries after this snapshot, as after one that it sends by itself (`purge`).
+        let peer = self.consensus.peer(member);
+        if let Some(peer) = &peer {
+            peer.note_snapshot(self.consensus.view().term, image.applied().last.map_or(0, |last| last.index));
+            peer.note_heard_in_transfer();
+        }
+
         // The lock is fair, so the acknowledgements go to the pieces in their order.
         let acknowledgements = Arc::new(Mutex::new(acknowledgements));
         let arrival = Box::new(move || {
-            let acknowledgements = acknowledgements.clone();
-            let next = async move { acknowledgements.lock().await.next().await };
+            let (acknowledgements, peer) = (acknowledgements.clone(), peer.clone());
+            let next = async move {
+                let next = acknowledgements.lock().await.next().await;
+                peer.inspect(|peer| peer.note_heard_in_transfer());
+                next
+            };
             let gone = || Err(Status::cancelled("the member does not accept the snapshot"));
             let next = tokio::time::timeout(SNAPSHOT_STALL, next);
             next.map(move |next| next.ok().flatten().unwrap_or_else(gone).map(drop)).boxed()

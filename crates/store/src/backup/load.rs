@@ -1,5 +1,6 @@
 //! Restores a backup.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
@@ -10,12 +11,11 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{
-    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, KEYS, LEASES, META,
-    OUR_USERS, REVISION_BYTES, ROLES, SWEPT, TOMBSTONE, USERS, take_revision,
+    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, Later, META,
+    OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
-use crate::index::{Latest, Unordered};
 use crate::part::{Filling, Part};
-use crate::row::{Row, RowId};
+use crate::relink::{Relinker, SUBSTITUTE_LEASE};
 use crate::sweep::Sweep;
 use crate::table::{Meta, Table, Writer, invalid};
 use crate::times::Moment;
@@ -25,7 +25,6 @@ use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
 use bellwether_base::proto::log;
 use bellwether_base::types::{LogId, Revision};
-use bellwether_etcd_api::mvccpb::KeyValue;
 
 /// The number of bytes that are read at once to compute the hash.
 const HASH_STEP: usize = 1 << 20;
@@ -38,8 +37,13 @@ const HIGHEST_REVISION: Revision = 1 << 62;
 
 /// A backup. An incomplete backup is never restored.
 pub struct BackupFile<R> {
-    reader: Reader<R>,
+    pub(super) reader: Reader<R>,
     has_hash: bool,
+    /// Changes after this revision are left out.
+    pub(super) until: Option<Revision>,
+    pub(super) later: Option<Later>,
+    /// See [`BackupFile::beginning_at`].
+    preferred_beginning: Revision,
     /// The hash of a password that replaces root's.
     root_password: Option<String>,
 }
@@ -64,7 +68,13 @@ impl<R: ReadAt> BackupFile<R> {
                 "the backup is incomplete, or it is a copy of etcd's own database, which has no hash: see --skip-hash-check",
             ));
         }
-        Ok(Self { reader: Reader::open(file)?, has_hash, root_password: None })
+        let reader = Reader::open(file)?;
+        Ok(Self { reader, has_hash, until: None, later: None, preferred_beginning: 0, root_password: None })
+    }
+
+    /// Makes a restore begin at this revision, if it is above the backup's.
+    pub fn beginning_at(self, revision: Revision) -> Self {
+        Self { preferred_beginning: revision, ..self }
     }
 
     /// Whether authentication is on in the backup, and would be off after a restore by etcd's tools.
@@ -97,6 +107,9 @@ impl<R: ReadAt> BackupFile<R> {
         if self.root_password.is_some() {
             hasher.update(b"root");
         }
+        if let Some(until) = self.until {
+            hasher.update(&until.to_le_bytes());
+        }
         let first = hasher.finish().as_ref().first_chunk().copied().expect("a hash has 32 bytes");
         Ok(u64::from_le_bytes(first).max(1))
     }
@@ -107,17 +120,17 @@ impl<R: ReadAt> BackupFile<R> {
         R: Sync,
     {
         self.if_whole(workers, || {
-            let (mut index, mut revision) = (Unordered::default(), self.first_revision()?);
-            self.for_each_row(&mut index, &mut |id, _| {
-                revision = revision.max(id.revision);
+            let mut rows = Relinker::default();
+            let revision = self.for_each_row(&mut |id, row, _| {
+                rows.link(id, row);
                 Ok(())
             })?;
-            Ok(Restored { keys: index.live(), revision, begins_at: revision })
+            Ok(Restored { keys: rows.index.live(), revision, begins_at: revision })
         })
     }
 
     /// Runs `make`, and checks the hash at the same time. Fails if the hash does not match.
-    fn if_whole<T>(&self, workers: &Workers, make: impl FnOnce() -> io::Result<T>) -> io::Result<T>
+    pub(super) fn if_whole<T>(&self, workers: &Workers, make: impl FnOnce() -> io::Result<T>) -> io::Result<T>
     where
         R: Sync,
     {
@@ -128,52 +141,7 @@ impl<R: ReadAt> BackupFile<R> {
         whole.and(made)
     }
 
-    /// Calls `each` for every change, in order, with our row for it. The row is `None` if the
-    /// change only raises the revision, or deletes a key whose earlier versions were compacted.
-    fn for_each_row(
-        &self,
-        index: &mut Unordered,
-        each: &mut dyn FnMut(RowId, Option<Row>) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut last = RowId::default();
-        self.reader.for_each(KEYS, &mut |at, value| {
-            let id = take_revision(at)?;
-            if id <= last {
-                return Err(damaged("the changes are not in order"));
-            }
-            last = id;
-            let change = KeyValue::decode(value).map_err(invalid)?;
-            if change.key.is_empty() {
-                return each(id, None);
-            }
-            let (Ok(create_revision), Ok(version)) =
-                (u64::try_from(change.create_revision), u64::try_from(change.version))
-            else {
-                return Err(damaged("a key has a negative revision or version"));
-            };
-            let is_tombstone = at.get(REVISION_BYTES) == Some(&TOMBSTONE);
-            let made = index.update(&change.key, |before| match (is_tombstone, before) {
-                // The versions that this tombstone deletes were compacted.
-                (true, None) => Err(()),
-                (true, Some(_)) => Ok(Latest { id, create_revision: 0, version: 0 }),
-                (false, _) => Ok(Latest { id, create_revision, version: version.max(1) }),
-            });
-            let row = made.ok().map(|(before, Latest { create_revision, version, .. })| match before {
-                Some(before) if is_tombstone => Row::tombstone(change.key, before.id),
-                before => Row {
-                    previous: before.map(|before| before.id),
-                    key: change.key,
-                    create_revision,
-                    version,
-                    lease: change.lease,
-                    value: change.value,
-                },
-            });
-            each(id, row)
-        })
-    }
-
-    fn item(&self, bucket: &str, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    pub(super) fn item(&self, bucket: &str, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let mut found = None;
         self.reader.for_each(bucket, &mut |key, value| {
             if key == name {
@@ -196,7 +164,7 @@ impl<R: ReadAt> BackupFile<R> {
 
     /// The lowest possible revision of the backup. The newest changes may have been compacted, or
     /// an earlier restore may have raised the revision.
-    fn first_revision(&self) -> io::Result<Revision> {
+    pub(super) fn first_revision(&self) -> io::Result<Revision> {
         Ok(self.compacted()?.max(1))
     }
 
@@ -223,13 +191,16 @@ impl<R: ReadAt> BackupFile<R> {
     fn saved_users(&self) -> io::Result<Users> {
         // A new key, so that no token of the old cluster is valid in the new one.
         let token_key = random::bytes::<32>().to_vec().into();
+        if let Some(later) = self.later.as_ref().and_then(|later| later.users.clone()) {
+            return Ok(Users::of(log::Users { token_key, ..later }));
+        }
         let number = |bytes: Vec<u8>| bytes.try_into().map_or(1, u64::from_be_bytes);
         let revision = self.item(AUTH, AUTH_REVISION)?.map_or(1, number);
         let is_on = self.is_auth_on_for_etcd()?;
         let ours = self.item(META, OUR_USERS)?.map(|ours| log::Users::decode(ours.as_slice()));
         if let Some(ours) = ours.transpose().map_err(invalid)?.filter(|ours| ours.revision == revision) {
             // An etcd that has used this table may have turned authentication on or off since.
-            let is_etcds = self.item(META, b"consistent_index")?.is_some();
+            let is_etcds = self.item(META, USED_BY_ETCD)?.is_some();
             let enabled = if is_etcds { is_on } else { ours.enabled };
             return Ok(Users::of(log::Users { enabled, token_key, ..ours }));
         }
@@ -286,15 +257,17 @@ impl<R: ReadAt> BackupFile<R> {
     {
         let table = Table::in_empty(disk, 0)?;
         let read = |write: &mut dyn FnMut(Part) -> io::Result<()>| {
-            let (mut index, mut part) = (Unordered::default(), Part::default());
-            let mut revision = self.first_revision()?;
-            self.for_each_row(&mut index, &mut |id, row| {
-                revision = revision.max(id.revision);
-                let full = row.and_then(|row| part.add(id, |part| row.as_ref().encode(part)));
+            let (mut rows, mut part, mut leases) = (Relinker::default(), Part::default(), BTreeMap::new());
+            let revision = self.for_each_row(&mut |id, row, page| {
+                let of_page = page.and_then(|page| {
+                    page.leases.get(page.leases.binary_search_by_key(&row.lease, |lease| lease.id).ok()?)
+                });
+                leases.extend(of_page.map(|lease| (lease.id, lease.clone())));
+                let full = rows.link(id, row).and_then(|row| part.add(id, |part| row.as_ref().encode(part)));
                 full.map_or(Ok(()), &mut *write)
             })?;
             write(part)?;
-            Ok((index, revision))
+            Ok((rows, leases, revision))
         };
         let mut filling = Filling::of(&table);
         let fill = |sync: &mut dyn FnMut(()) -> io::Result<()>| {
@@ -305,21 +278,23 @@ impl<R: ReadAt> BackupFile<R> {
             Ok((found, filling.row_bytes()))
         };
         let filled = || workers.pipe("restore", fill, |()| table.sync());
-        let ((index, revision), row_bytes) = self.if_whole(workers, filled)?;
-        let begins_at = revision.checked_add(ahead).filter(|begins_at| *begins_at <= HIGHEST_REVISION);
+        let ((rows, later_leases, revision), row_bytes) = self.if_whole(workers, filled)?;
+        let index = &rows.index;
+        let preferred = Some(self.preferred_beginning).filter(|preferred| *preferred > revision);
+        let begins_at = preferred.or(revision.checked_add(ahead)).filter(|it| *it <= HIGHEST_REVISION);
         let begins_at = begins_at.ok_or_else(|| {
             invalid(format!(
                 "{ahead} revisions after {revision} is above {HIGHEST_REVISION}, the highest revision at which a store can begin"
             ))
         })?;
-        let mut meta = self.meta(membership, begins_at, ahead > 0)?;
+        let mut meta = self.meta(membership, begins_at, begins_at > revision)?;
         meta.row_bytes = row_bytes;
         if index.versions() == index.live() {
             meta.set_sweep(Sweep::nothing_left(meta.compacted));
         }
         table.write(|writer| {
-            self.leases(writer)?;
-            if let Some(time_ms) = time_ms.filter(|_| ahead > 0) {
+            self.leases(writer, rows.leases(), &later_leases)?;
+            if let Some(time_ms) = time_ms.filter(|_| begins_at > revision) {
                 writer.put_moment(
                     begins_at,
                     Some(Moment { revision: begins_at, time_ms, ..Moment::default() }),
@@ -331,14 +306,21 @@ impl<R: ReadAt> BackupFile<R> {
         Ok(Restored { keys: index.live(), revision, begins_at })
     }
 
-    fn leases(&self, writer: &mut Writer<'_>) -> io::Result<()> {
+    /// Writes the leases of the file, and those that the restored keys have besides.
+    fn leases(
+        &self,
+        writer: &mut Writer<'_>,
+        mut needed: BTreeSet<i64>,
+        later: &BTreeMap<i64, EtcdLease>,
+    ) -> io::Result<()> {
         self.reader.for_each(LEASES, &mut |_, value| {
-            let EtcdLease { id, ttl_s, remaining_ttl_s } = EtcdLease::decode(value).map_err(invalid)?;
-            let left_s = if remaining_ttl_s > 0 { remaining_ttl_s } else { ttl_s };
-            let deadline_ms = u64::try_from(left_s).ok().and_then(|left_s| left_s.checked_mul(MS_PER_SECOND));
-            let deadline_ms = deadline_ms
-                .ok_or_else(|| damaged(format_args!("the lease {id:x} lasts for {left_s} seconds")))?;
-            writer.put_lease(id, Some(Lease { ttl_s, deadline_ms }))
+            let saved = EtcdLease::decode(value).map_err(invalid)?;
+            needed.remove(&saved.id);
+            writer.put_lease(saved.id, Some(restored_lease(later.get(&saved.id).unwrap_or(&saved))?))
+        })?;
+        // A lease that is in neither place ended before the file or its page was saved.
+        needed.into_iter().try_for_each(|id| {
+            writer.put_lease(id, Some(later.get(&id).map_or(Ok(SUBSTITUTE_LEASE), restored_lease)?))
         })
     }
 
@@ -364,7 +346,16 @@ impl<R: ReadAt> BackupFile<R> {
     }
 }
 
-fn damaged(why: impl Display) -> io::Error {
+/// The lease clock of a restored store begins at 0.
+fn restored_lease(&EtcdLease { id, ttl_s, remaining_ttl_s }: &EtcdLease) -> io::Result<Lease> {
+    let left_s = if remaining_ttl_s > 0 { remaining_ttl_s } else { ttl_s };
+    let deadline_ms = u64::try_from(left_s).ok().and_then(|left_s| left_s.checked_mul(MS_PER_SECOND));
+    let deadline_ms =
+        deadline_ms.ok_or_else(|| damaged(format_args!("the lease {id:x} lasts for {left_s} seconds")))?;
+    Ok(Lease { ttl_s, deadline_ms })
+}
+
+pub(super) fn damaged(why: impl Display) -> io::Error {
     invalid(format!("the backup is damaged: {why}"))
 }
 
@@ -422,8 +413,10 @@ mod tests {
     use bellwether_fuzz::{explore, mutate};
 
     use super::*;
-    use crate::backup::put_revision;
+    use crate::backup::{KEYS, put_revision};
+    use crate::row::RowId;
     use bellwether_base::env::fake_disk::FakeDisk;
+    use bellwether_etcd_api::mvccpb::KeyValue;
 
     type Item = (Vec<u8>, Vec<u8>);
 

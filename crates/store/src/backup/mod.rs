@@ -4,9 +4,14 @@
 //! we can restore etcd's ([`load`]). The file is a bbolt database, followed by a SHA-256. The
 //! bucket `key` has each change of a key at its revision, like our table. The buckets `lease`,
 //! `meta`, `auth`, `authUsers` and `authRoles` have the rest. etcd's format has no place for our
-//! password hashes. The hashes are an extra item in `meta`, which etcd ignores.
+//! password hashes, or for the times of revisions. Both are extra items in `meta`, which etcd ignores.
+//!
+//! A backup can also be read without a restore, cut off at an earlier revision, and continued to a later one
+//! ([`read`], [`changes`]).
 
+mod changes;
 mod load;
+mod read;
 mod save;
 
 use std::io;
@@ -15,7 +20,9 @@ use prost::Message;
 
 use super::row::RowId;
 use super::table::invalid;
+use super::types::Lease;
 
+pub use changes::{ChangePage, Later, RevisionTime};
 pub use load::{BackupFile, HashCheck, Restored};
 pub use save::{Backup, BackupSource};
 
@@ -38,6 +45,12 @@ const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const BACKUP_VERSION: &str = "3.6.0";
 /// The item with an encoded `bellwether.log.v1.Users`.
 const OUR_USERS: &[u8] = b"bellwether.users";
+/// The item with an encoded [`OurTimes`].
+const OUR_TIMES: &[u8] = b"bellwether.times";
+/// The item of a backup from a node that had no contact with a leader.
+const POSSIBLY_STALE: &[u8] = b"bellwether.stale";
+/// An item that etcd writes whenever it uses a table.
+const USED_BY_ETCD: &[u8] = b"consistent_index";
 
 /// The byte after the revision of a deleted key, in the bucket `key`.
 const TOMBSTONE: u8 = b't';
@@ -55,6 +68,19 @@ struct EtcdLease {
     /// The time that is left, or 0 for the whole time to live.
     #[prost(int64, tag = "3")]
     remaining_ttl_s: i64,
+}
+
+impl EtcdLease {
+    fn of(id: i64, lease: Lease, clock_ms: u64) -> Self {
+        let left_ms = lease.deadline_ms.saturating_sub(clock_ms);
+        Self { id, ttl_s: lease.ttl_s, remaining_ttl_s: left_ms.div_ceil(1000).max(1).cast_signed() }
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct OurTimes {
+    #[prost(message, repeated, tag = "1")]
+    times: Vec<RevisionTime>,
 }
 
 /// etcd's message `authpb.User`.

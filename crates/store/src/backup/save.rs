@@ -11,10 +11,12 @@ use prost::{Message, length_delimiter_len};
 
 use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
-    HASH_BYTES, KEYS, LEASES, META, OUR_USERS, ROLES, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
+    HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, POSSIBLY_STALE, ROLES, RevisionTime,
+    STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
 use crate::row::{RowId, RowRef};
 use crate::table::{RowsRange, View, redb_error};
+use crate::times::Times;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
@@ -22,7 +24,11 @@ use bellwether_etcd_api::mvccpb::KeyValue;
 
 /// The table as of its last flush, while writes go on. All backups from the same source have the
 /// same bytes.
-pub struct BackupSource(pub(crate) Arc<View>);
+pub struct BackupSource {
+    pub(crate) view: Arc<View>,
+    /// Whether the cluster may have had acknowledged writes that the table lacks. The backup then says so.
+    pub is_possibly_stale: bool,
+}
 
 /// A consistent image of the store, which is made part by part.
 pub struct Backup {
@@ -97,7 +103,7 @@ fn field_bytes(bytes: &[u8]) -> usize {
 impl BackupSource {
     /// Begins a backup. Reads all rows once to compute the size of the backup.
     pub fn backup(&self, workers: &Workers) -> io::Result<Backup> {
-        let view = &self.0;
+        let view = &self.view;
         let (first, last) = (RowId::default(), RowId::last_of(Revision::MAX));
         let middle = view.meta.compacted.midpoint(view.meta.revision);
         let measure = |start, end| Leaves::measure(Rows::between(view, start, end)?);
@@ -107,7 +113,7 @@ impl BackupSource {
             || measure(RowId::first_of(middle + 1), last),
         )?;
         let rows = Rows::between(view, first, last)?;
-        let mut writer = Writer::new(KEYS, earlier?.then(later?), rows, small_buckets(view)?);
+        let mut writer = Writer::new(KEYS, earlier?.then(later?), rows, small_buckets(self)?);
         let hasher = Some(digest::Context::new(&digest::SHA256));
         let database_bytes = writer.file_bytes();
         let parts = workers.ahead("rows", iter::from_fn(move || writer.next_chunk().transpose()))?;
@@ -150,18 +156,18 @@ impl Backup {
     }
 }
 
-fn small_buckets(view: &View) -> io::Result<Vec<SmallBucket>> {
+fn small_buckets(source: &BackupSource) -> io::Result<Vec<SmallBucket>> {
+    let view = &source.view;
     let mut meta = BTreeMap::from([(STORAGE_VERSION.to_vec(), BACKUP_VERSION.as_bytes().to_vec())]);
     if view.meta.compacted > 0 {
         let mut compacted = Vec::new();
         put_revision(RowId::first_of(view.meta.compacted), &mut compacted);
         meta.insert(COMPACTED.to_vec(), compacted);
     }
+    meta.insert(OUR_TIMES.to_vec(), times(view)?.encode_to_vec());
+    meta.extend(source.is_possibly_stale.then(|| (POSSIBLY_STALE.to_vec(), vec![1])));
     let leases = view.all_leases()?.into_iter().map(|(id, lease)| {
-        let left_ms = lease.deadline_ms.saturating_sub(view.meta.lease_clock_ms);
-        let remaining_ttl_s = left_ms.div_ceil(1000).max(1).cast_signed();
-        let lease = EtcdLease { id, ttl_s: lease.ttl_s, remaining_ttl_s };
-        (id.to_be_bytes().to_vec(), lease.encode_to_vec())
+        (id.to_be_bytes().to_vec(), EtcdLease::of(id, lease, view.meta.lease_clock_ms).encode_to_vec())
     });
     let leases = leases.collect();
     let users = view.meta.applied().users;
@@ -185,6 +191,15 @@ fn small_buckets(view: &View) -> io::Result<Vec<SmallBucket>> {
         bucket(ROLES, roles),
     ];
     Ok(filled.into_iter().chain(empty.map(|name| bucket(name, BTreeMap::new()))).collect())
+}
+
+/// The times of the revisions that can still be read.
+fn times(view: &View) -> io::Result<OurTimes> {
+    let all = Times::load(view.times()?);
+    let moments = all.between(view.meta.compacted, view.meta.revision).iter();
+    Ok(OurTimes {
+        times: moments.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect(),
+    })
 }
 
 type Item = (Vec<u8>, Vec<u8>);

@@ -59,12 +59,13 @@ found a second one. Hence there is only one member while `restore` is set. The s
       if [ "$BELLWETHER_NODE_ID" != {{ $name }}-0 ]; then
         echo "remove the value restore before you add members"
         exit 1
-      elif [ "$(cat /data/restored-from 2>/dev/null)" != "$BACKUP" ]; then
-        bellwether snapshot restore "/backups/$BACKUP"
-        echo "$BACKUP" >/data/restored-from
+      elif [ "$(cat /data/restored-from 2>/dev/null)" != "$BACKUP$RESTORE_AT" ]; then
+        bellwether snapshot restore "/backups/$BACKUP" ${RESTORE_AT:+"--at=$RESTORE_AT"}
+        echo "$BACKUP$RESTORE_AT" >/data/restored-from
       fi
   env:
     - {name: BACKUP, value: {{ quote .Values.restore }}}
+    - {name: RESTORE_AT, value: {{ default "" .Values.restoreAt | quote }}}
     {{- include "bellwether.nodeEnv" . | nindent 4 }}
   volumeMounts:
     # Writable, because a compressed backup is unpacked there.

@@ -26,7 +26,7 @@ spec:
             - -c
             - |
               until bellwether status; do sleep 2; done
-              exec bellwether snapshot save --every {{ .Values.backup.every }} --keep {{ int .Values.backup.keep }} /backups
+              exec bellwether snapshot save {{ if .Values.backup.follow }}--follow {{ end }}--every {{ .Values.backup.every }} --keep {{ int .Values.backup.keep }} /backups
           env:
             - {name: BELLWETHER_ENDPOINT, value: {{ include "bellwether.url" . | quote }}}
             {{- include "bellwether.clientEnv" . | indent 12 }}

@@ -76,6 +76,8 @@ pub struct Tally {
     pub conflicts: u64,
     /// The changed keys that had a time to live.
     pub lost_ttls: u64,
+    /// The keys of the file that are left out, because they were meant to end with a lease.
+    pub ephemeral: u64,
 }
 
 impl Tally {
@@ -86,6 +88,7 @@ impl Tally {
         self.unchanged += other.unchanged;
         self.conflicts += other.conflicts;
         self.lost_ttls += other.lost_ttls;
+        self.ephemeral += other.ephemeral;
     }
 
     fn count(&mut self, change: &Change) {
@@ -108,6 +111,17 @@ impl Display for Tally {
     }
 }
 
+/// Whether the key is a place in the queue of a lock or an election: a name that ends with the id of a lease. Files
+/// without leases, such as older exports, show that only by our own prefixes.
+fn is_named_as_place(Entry { key, is_leased, .. }: &Entry) -> bool {
+    /// An id of 64 random bits is hardly ever shorter.
+    const ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
+    let Some((queue, id)) = key.rsplit_once('/') else { return false };
+    let is_id =
+        ID_DIGITS.contains(&id.len()) && id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+    is_id && (*is_leased || queue.starts_with("locks/") || queue.starts_with("elections/"))
+}
+
 pub struct Writes<'a> {
     pub client: &'a Client,
     pub options: WriteOptions,
@@ -115,20 +129,24 @@ pub struct Writes<'a> {
     pub since: Option<u64>,
     /// Only shows the difference.
     pub is_dry: bool,
+    pub takes_leased: bool,
     pub bar: ProgressBar,
 }
 
 impl Writes<'_> {
     /// Writes the keys of a file.
-    pub async fn put(&self, entries: Vec<Entry>) -> Result<Tally, Failure> {
+    pub async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
         let count = entries.len() as u64;
+        entries.retain(|entry| !is_named_as_place(entry) && (self.takes_leased || !entry.is_leased));
+        let ephemeral = count - entries.len() as u64;
+
         let before = self.read(entries.iter().map(|entry| entry.key.as_str())).await?;
         let changes = entries.into_iter().zip(before);
         let changes =
             changes.map(|(Entry { key, value, .. }, before)| Change { key, before, after: Some(value) });
         let tally = self.make(changes.collect()).await?;
         self.bar.inc(count);
-        Ok(tally)
+        Ok(Tally { ephemeral, ..tally })
     }
 
     /// Makes changes, or only shows them.

@@ -1,11 +1,11 @@
-//! `bellwether revert --prefix`: shows the difference, asks, and writes it part by part. The nodes decide what
+//! `bellwether revert --prefix`: shows the difference, asks, and writes it part by part. The [`Parts`] decide what
 //! happens to each key, and this file tells the user.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use anstyle::AnsiColor;
-use bellwether_client::{Difference, Error, Key, Revert, RevertAction};
+use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
 
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{self, Call};
@@ -22,6 +22,65 @@ pub struct Reverting {
     pub is_confirmed: bool,
 }
 
+/// A key that differs from its earlier state, with the fields of [`bellwether_client::Difference`].
+pub struct Difference {
+    pub key: Key,
+    pub action: RevertAction,
+    pub from: Option<String>,
+    pub to: Option<String>,
+    pub lease: Option<LeaseId>,
+}
+
+/// A revert, one transaction after the other, with the methods of [`Revert`].
+pub trait Parts {
+    async fn next(&mut self) -> Result<Option<Vec<Difference>>, Stopped>;
+    fn since(&self) -> Option<u64>;
+    fn places(&self) -> u64;
+    fn confirm(self) -> Self;
+}
+
+/// Why a part has failed.
+pub struct Stopped {
+    failure: Failure,
+    /// The old values are no longer there for another attempt.
+    has_lost_history: bool,
+}
+
+impl<E: Into<Failure>> From<E> for Stopped {
+    fn from(error: E) -> Self {
+        Self { failure: error.into(), has_lost_history: false }
+    }
+}
+
+impl Parts for Revert {
+    async fn next(&mut self) -> Result<Option<Vec<Difference>>, Stopped> {
+        let stopped = |error| Stopped {
+            has_lost_history: matches!(error, Error::Compacted { .. }),
+            failure: error.into(),
+        };
+        let own = |bellwether_client::Difference { key, action, from, to, lease, .. }| Difference {
+            key,
+            action,
+            from,
+            to,
+            lease,
+        };
+        Ok(Revert::next(self).await.map_err(stopped)?.map(|part| part.into_iter().map(own).collect()))
+    }
+
+    fn since(&self) -> Option<u64> {
+        Revert::since(self)
+    }
+
+    fn places(&self) -> u64 {
+        Revert::places(self)
+    }
+
+    fn confirm(self) -> Self {
+        Revert::confirm(self)
+    }
+}
+
 /// The keys by what happens to them.
 #[derive(Default)]
 struct Tally {
@@ -35,7 +94,7 @@ struct Tally {
 }
 
 impl Reverting {
-    pub async fn run(&self, mut revert: Revert, signals: &mut Signals) -> Result<(), Failure> {
+    pub async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
         let planned = endpoints::until_end(signals, Call::Read, self.preview(&mut revert)).await?;
         let (revision, keys) = (self.revision, planned.writes());
         if revert.places() > 0 {
@@ -95,10 +154,10 @@ impl Reverting {
         Ok(())
     }
 
-    async fn preview(&self, revert: &mut Revert) -> Result<Tally, Failure> {
+    async fn preview(&self, revert: &mut impl Parts) -> Result<Tally, Failure> {
         let mut tally = Tally::default();
         let most = if self.is_dry { u64::MAX } else { PREVIEW_LINES };
-        while let Some(part) = revert.next().await? {
+        while let Some(part) = revert.next().await.map_err(|stopped| stopped.failure)? {
             let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
             for line in part.iter().filter_map(line).take(room) {
                 // `row` would end the command as soon as nobody reads, as if it had done its work.
@@ -115,7 +174,7 @@ impl Reverting {
 
 /// Writes all parts. `same` has the flags that repeat this revert.
 async fn write(
-    mut revert: Revert,
+    mut revert: impl Parts,
     planned: Tally,
     same: &str,
     signals: &mut Signals,
@@ -134,8 +193,7 @@ async fn write(
                 bar.set_position(done.writes() + done.conflicts);
                 continue;
             }
-            Ok(Err(error @ Error::Compacted { .. })) => (Failure::from(error), true),
-            Ok(Err(error)) => (Failure::from(error), false),
+            Ok(Err(Stopped { failure, has_lost_history })) => (failure, has_lost_history),
             Err(interrupted) => (interrupted, false),
         };
 
@@ -148,7 +206,7 @@ async fn write(
         let doubt =
             if is_unknown { ", and the next transaction may or may not have been applied" } else { "" };
         let rest = match is_compacted {
-            true => "the old values of the others are only in backups now".to_owned(),
+            true => "the old values of the others are only in backups now; see --from".to_owned(),
             false => format!("to finish, run the command again with {same}"),
         };
         return Err(failure.hint(format!("{} of {keys} keys are reverted{doubt}; {rest}", done.writes())));

@@ -2,12 +2,11 @@
 //!
 //! A name proves nothing. Two clusters may share a directory, and a cluster that was founded anew by mistake would
 //! replace every good backup by an empty one. So each automatic backup ends with a *label* that names its cluster,
-//! and only backups with the label of the newest one are deleted. The label is a skippable frame of zstd, which
-//! every decompressor ignores (RFC 8878, section 3.1.2).
+//! and only backups with the label of the newest one are deleted. Backups that may be stale have names of
+//! their own, so that they push out only each other.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -15,23 +14,27 @@ use bellwether_client::Client;
 use http::Method;
 
 use super::COMPRESSED;
+use crate::cli::backups::series::{self, has_label};
 use crate::cli::ui::target::directory_of;
 use crate::cli::{Failure, cannot};
 
-/// The form of the names: the time in UTC. Each 0 stands for any digit.
-const NAME_FORM: &str = "0000-00-00T000000Z.db.zst";
-const SKIPPABLE_FRAME: u32 = 0x184D_2A5B;
+/// The form of the names before their ending: the time in UTC. Each 0 stands for any digit.
+const NAME_FORM: &str = "0000-00-00T000000Z";
+
+fn ending(is_stale: bool) -> String {
+    format!("{}.db.{COMPRESSED}", if is_stale { ".stale" } else { "" })
+}
 
 /// The name of an automatic backup, in the form [`NAME_FORM`].
-fn name_at(time: SystemTime) -> String {
-    format!("{}.db.{COMPRESSED}", humantime::format_rfc3339_seconds(time)).replace(':', "")
+fn name_at(time: SystemTime, is_stale: bool) -> String {
+    series::stamp(time) + &ending(is_stale)
 }
 
 /// The file for a backup with this label. It replaces none that another cluster has saved in the same second.
-pub fn next_file(dir: &Path, label: &[u8]) -> PathBuf {
+pub fn next_file(dir: &Path, label: &[u8], is_stale: bool) -> PathBuf {
     let mut time = SystemTime::now();
     loop {
-        let file = dir.join(name_at(time));
+        let file = dir.join(name_at(time, is_stale));
         if !file.exists() || has_label(&file, label).unwrap_or(false) {
             return file;
         }
@@ -39,15 +42,15 @@ pub fn next_file(dir: &Path, label: &[u8]) -> PathBuf {
     }
 }
 
-/// The label for the backups of the client's cluster.
-pub async fn label(client: &Client) -> Result<Vec<u8>, Failure> {
+/// The id of the client's cluster. Older nodes do not name it in the head of a backup.
+pub async fn cluster(client: &Client) -> Result<String, Failure> {
     let mut failure = Failure::error("no node names its cluster");
     for endpoint in client.endpoints() {
         match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
             Ok(status) => {
                 let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
                 if let Some(cluster) = status["clusterId"].as_str() {
-                    return Ok(label_of(cluster));
+                    return Ok(cluster.to_owned());
                 }
             }
             Err(error) => failure = error.into(),
@@ -58,21 +61,15 @@ pub async fn label(client: &Client) -> Result<Vec<u8>, Failure> {
     Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
 }
 
-fn label_of(cluster: &str) -> Vec<u8> {
-    let text = format!("automatic backup of the Bellwether cluster {cluster}");
-    [&SKIPPABLE_FRAME.to_le_bytes(), &(text.len() as u32).to_le_bytes(), text.as_bytes()].concat()
+pub fn label_of(cluster: &str) -> Vec<u8> {
+    series::label(&format!("automatic backup of the Bellwether cluster {cluster}"))
 }
 
-fn has_automatic_name(file: &Path) -> bool {
+fn has_automatic_name(file: &Path, is_stale: bool) -> bool {
     let name = file.file_name().unwrap_or_default().as_encoded_bytes();
+    let Some(name) = name.strip_suffix(ending(is_stale).as_bytes()) else { return false };
     let fits = |(byte, form): (&u8, u8)| if form == b'0' { byte.is_ascii_digit() } else { *byte == form };
     name.len() == NAME_FORM.len() && name.iter().zip(NAME_FORM.bytes()).all(fits)
-}
-
-fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
-    let (file, mut end) = (File::open(file)?, vec![0; label.len()]);
-    let start = file.metadata()?.len().saturating_sub(label.len() as u64);
-    file.read_exact_at(&mut end, start).map(|()| end == label)
 }
 
 /// Deletes the oldest backups with this label beside `newest`. That one stays even if the clock has gone back, so
@@ -80,7 +77,9 @@ fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
 pub fn forget_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Failure> {
     let dir = directory_of(newest);
     let files = fs::read_dir(dir).map_err(cannot("read", dir))?.filter_map(|entry| Some(entry.ok()?.path()));
-    let files = files.filter(|file| has_automatic_name(file) && file.file_name() != newest.file_name());
+    let is_stale = has_automatic_name(newest, true);
+    let files =
+        files.filter(|file| has_automatic_name(file, is_stale) && file.file_name() != newest.file_name());
     let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) =
         files.partition(|file| file.is_file() && has_label(file, label).unwrap_or(false));
 
@@ -104,8 +103,9 @@ mod tests {
     #[test]
     fn only_old_automatic_backups_of_the_same_cluster_are_deleted() {
         let dir = tempfile::tempdir().expect("a directory");
-        let at =
-            |hour: u64| dir.path().join(name_at(SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hour)));
+        let at = |hour: u64| {
+            dir.path().join(name_at(SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hour), false))
+        };
         let (ours, theirs, by_hand) = (label_of("a"), label_of("b"), dir.path().join("0.db.zst"));
         // The clock has gone back, and the newest backup is that of hour 3.
         let files = [

@@ -9,9 +9,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bellwether_client::Client;
+use bellwether_client::{Client, Download};
 
-use super::{Save, note_if_open_in_etcd, rotation, save};
+use super::download::{self, Place};
+use super::{Save, note_if_open_in_etcd, rotation};
+use crate::cli::backups::POSSIBLY_STALE;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
 use crate::cli::ui::target::is_writable;
@@ -26,11 +28,7 @@ pub fn interval(text: &str) -> Result<Duration, String> {
 
 pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
     let (client, dir) = (access.client()?, &options.file);
-    if access.password.is_none() && access.token.is_some() {
-        output::note(format_args!(
-            "note: the token of `bellwether login` expires if the cluster is out of reach, by default for five minutes, and this command then ends; {USE_A_PASSWORD}"
-        ));
-    }
+    note_if_login_expires(access);
 
     endpoints::run(Call::Read, async {
         let (mut known_others, mut is_first, mut failing) = (0, true, Failing::default());
@@ -42,7 +40,11 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
                     if std::mem::take(&mut is_first) {
                         note_if_open_in_etcd(access, &client).await;
                     }
-                    let others = rotation::forget_oldest(&saved.file, &saved.label, options.keep as usize);
+                    let keep = if saved.is_possibly_stale { 1 } else { options.keep as usize };
+                    let others = rotation::forget_oldest(&saved.file, &saved.label, keep);
+                    if saved.is_possibly_stale {
+                        output::note(format_args!("warning: {}: {POSSIBLY_STALE}", saved.file.display()));
+                    }
                     // The report comes last, because its reader may take the files away. The backups go on if it
                     // cannot be printed.
                     if let Err(failure) = output::done(saved.report) {
@@ -56,21 +58,26 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
                         ));
                     }
                 }
-                Err(failure) if failure.exit() == Exit::Authentication => {
-                    return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
+                Err(failure) => {
+                    let failure = failing.bear(failure)?;
+                    output::note(format_args!("{}: the backup failed: {failure}", dir.display()));
                 }
-                Err(failure) if failing.is_lasting(Instant::now()) => {
-                    return Err(failure.hint("no backup has succeeded for a day, so no more are saved"));
-                }
-                Err(failure) => output::note(format_args!("{}: the backup failed: {failure}", dir.display())),
             }
             tokio::time::sleep(every).await;
         }
     })
 }
 
+pub fn note_if_login_expires(access: &Access) {
+    if access.password.is_none() && access.token.is_some() {
+        output::note(format_args!(
+            "note: the token of `bellwether login` expires if the cluster is out of reach, by default for five minutes, and this command then ends; {USE_A_PASSWORD}"
+        ));
+    }
+}
+
 /// Creates the directory, also if somebody has moved it away since the last backup.
-fn prepare(dir: &Path) -> Result<(), Failure> {
+pub fn prepare(dir: &Path) -> Result<(), Failure> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(cannot("create", dir))?;
     if is_writable(dir) {
         Ok(())
@@ -81,12 +88,23 @@ fn prepare(dir: &Path) -> Result<(), Failure> {
 
 /// The backups that have failed in a row.
 #[derive(Default)]
-struct Failing {
+pub struct Failing {
     since: Option<Instant>,
     attempts: u32,
 }
 
 impl Failing {
+    /// Counts a failure. Returns it as an error if the schedule must end.
+    pub fn bear(&mut self, failure: Failure) -> Result<Failure, Failure> {
+        if failure.exit() == Exit::Authentication {
+            return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
+        }
+        if self.is_lasting(Instant::now()) {
+            return Err(failure.hint("no backup has succeeded for a day, so no more are saved"));
+        }
+        Ok(failure)
+    }
+
     /// Counts a failure. With a long interval, two short outages may be a day apart, so it takes a third failure.
     fn is_lasting(&mut self, now: Instant) -> bool {
         self.attempts = self.attempts.saturating_add(1);
@@ -97,14 +115,21 @@ impl Failing {
 struct Saved {
     file: PathBuf,
     label: Vec<u8>,
+    is_possibly_stale: bool,
     report: String,
 }
 
 async fn save_next(options: &Save, client: &Client) -> Result<Saved, Failure> {
-    let label = rotation::label(client).await?;
-    let file = rotation::next_file(&options.file, &label);
-    let report = save(client, &file, options.max_rate, &label).await?;
-    Ok(Saved { file, label, report })
+    let label = rotation::label_of(&rotation::cluster(client).await?);
+    let place = |download: &Download| {
+        Ok(Place {
+            path: rotation::next_file(&options.file, &label, download.may_be_older()),
+            label: label.clone(),
+        })
+    };
+    let received = download::receive(client, options.max_rate, place).await?;
+    let (file, is_possibly_stale) = (received.path.clone(), received.is_possibly_stale);
+    Ok(Saved { file, label, is_possibly_stale, report: received.finish()? })
 }
 
 #[cfg(test)]

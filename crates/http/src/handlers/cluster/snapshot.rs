@@ -1,14 +1,16 @@
-//! `GET /v1/snapshot`: a backup of everything, sent while it is made.
+//! `GET /v1/snapshot`: a backup of everything, sent while it is made. `GET /v1/snapshot/changes` continues it.
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::request::Request;
+use crate::request::params::SINCE;
 use bellwether_base::error::Error;
 use bellwether_node::session::{BackupParts, Rest};
 
@@ -16,7 +18,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let (session, permit) = (request.session, request.shared.long_calls.enter()?);
     let backup = session.backup(rest(request.headers)).await?;
 
-    let BackupParts { revision, tag, from, bytes, .. } = backup;
+    let BackupParts { revision, tag, from, bytes, is_possibly_stale, .. } = backup;
     let mut response = Response::new(Body::from_stream(stream(backup, permit)));
     if from > 0 {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -24,6 +26,9 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let mut response = reply::from_here(session, response);
     let headers = response.headers_mut();
     headers.insert(reply::REVISION, revision.into());
+    if is_possibly_stale {
+        headers.insert(reply::MAY_BE_OLDER, HeaderValue::from_static("true"));
+    }
     headers.insert(header::CONTENT_LENGTH, (bytes - from).into());
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     let name = format!("attachment; filename=\"bellwether-{revision}.db\"");
@@ -33,6 +38,16 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     }
     headers
         .extend(texts.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text).ok()?))));
+    Ok(response)
+}
+
+pub async fn changes(request: &Request<'_>) -> ApiResult {
+    let (session, long_reads) = (request.session, request.long_reads());
+    let _entered = long_reads.enter()?;
+    let page = session.backup_changes(request.query.number(SINCE), long_reads, request.timeout()).await?;
+
+    let mut response = reply::from_here(session, Response::new(Body::from(page.encode_to_vec())));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(reply::OCTETS));
     Ok(response)
 }
 

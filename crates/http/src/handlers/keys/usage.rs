@@ -95,7 +95,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
 /// Where the key's part ends: after the next slash behind the prefix. A key without such a slash belongs to
 /// the prefix itself, as a file belongs to its directory. A slash at the very start of a key ends no part.
-fn part_end(key: &[u8], prefix: usize) -> usize {
+pub fn part_end(key: &[u8], prefix: usize) -> usize {
     let start = prefix.max(1).min(key.len());
     key[start..].iter().position(|byte| *byte == b'/').map_or(prefix, |at| start + at + 1)
 }

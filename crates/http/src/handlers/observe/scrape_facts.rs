@@ -27,6 +27,11 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
             "The time since this node last sent a backup",
             backup.map(|s| s as f64),
         ),
+        (
+            "bellwether_backup_lag_seconds",
+            "The time since this node last sent all changes to a continuous backup",
+            facts.backup_lag_seconds.map(|s| s as f64),
+        ),
         ("bellwether_memory_limit_bytes", "The limit of the container or service", limit.map(|b| b as f64)),
     ] {
         let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

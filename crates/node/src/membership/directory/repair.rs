@@ -128,7 +128,7 @@ impl Repair {
         )))
     }
 
-    /// The other members that answer, the most advanced first. Adds the addresses that they name to `urls`.
+    /// The other members that answer, the leader and the most advanced first. Adds the addresses that they name to `urls`.
     async fn members(&self, urls: &mut BTreeSet<String>) -> Vec<(String, Hello)> {
         let mut members = self.local.ask_each(urls.clone()).await;
         members.retain(|(_, hello)| {
@@ -138,7 +138,10 @@ impl Repair {
         let named = members.iter().flat_map(|(_, hello)| &hello.urls).filter(|(id, _)| *id != self.me);
         urls.extend(named.map(|(_, url)| url.clone()));
 
-        members.sort_by_key(|(_, hello)| std::cmp::Reverse((hello.committed, hello.member)));
+        members.sort_by_key(|(_, hello)| {
+            // Only the leader can keep the entries that follow its snapshot for this node.
+            std::cmp::Reverse((hello.leader == hello.member, hello.committed, hello.member))
+        });
         members.dedup_by_key(|(_, hello)| hello.member);
         members
     }

@@ -5,7 +5,7 @@
 //! (`restore`): it has another id, so nodes that come back from the old one are refused.
 //!
 //! A directory on which no node can start still gives what it has. A lone table is the data at an earlier moment.
-//! A lone log is applied to an empty table, which gives all data if the log reaches back to its first entry.
+//! Of a damaged table, the sound pages are used. A lone log is applied to an empty table, which gives all data if the log reaches back to its first entry.
 //! [`Survivor::flaws`] says what may be missing.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 use bellwether_doctor::Side;
 use bellwether_raft::types::decode_membership_bytes;
-use bellwether_store::{Backup, FoundTable, Store};
+use bellwether_store::{Backup, FoundTable, LostRows, Salvaged, Store};
 use bellwether_wal::salvage::{self, Stretch};
 use bellwether_wal::{Entry, EntryKind, FoundLog};
 
@@ -54,7 +54,7 @@ pub struct Survivor {
     pub voters: Vec<(MemberId, MemberName)>,
     /// Whether a node could start on the directory.
     pub can_start: bool,
-    /// Whether entries before `last` are missing. Then the cluster never had this state.
+    /// Whether entries or changes before `last` are missing. Then the cluster never had this state.
     pub has_gaps: bool,
     /// The fault of the directory, and the data that may therefore be missing.
     pub flaws: Vec<String>,
@@ -71,7 +71,7 @@ impl Survivor {
     /// Reads a directory, and applies what its log has beyond its table. Entries that were never
     /// committed are among them: their writes were answered by nobody, and may have been done.
     pub async fn open(config: &Config, disk: Arc<dyn Disk>, workers: &Workers) -> io::Result<Self> {
-        let mut flaws = Vec::new();
+        let (mut flaws, mut has_gaps) = (Vec::new(), false);
         let identity = unless_damaged(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
         let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
         let (can_start, table) = match directory {
@@ -88,7 +88,11 @@ impl Survivor {
                     flaws.push("a member has refused this directory as an older copy".to_owned());
                 }
                 unless_damaged(FoundLog::read(disk.as_ref()), &mut flaws)?;
-                (false, unless_damaged(FoundTable::read(disk.as_ref(), workers), &mut flaws)?.flatten())
+                let table = match unless_damaged(FoundTable::read(disk.as_ref(), workers), &mut flaws)? {
+                    Some(table) => table,
+                    None => salvaged_table(&disk, workers, &mut flaws, &mut has_gaps)?,
+                };
+                (false, table)
             }
         };
 
@@ -101,7 +105,6 @@ impl Survivor {
         let store = Store::start(table, disk.clone(), workers, 0, Arc::new(Metrics::default()))?;
         store.log_is_durable_upto(LogIndex::MAX - 1);
 
-        let mut has_gaps = false;
         for stretch in salvage::stretches(disk.as_ref())? {
             let (next, first) = (next_index(&store), stretch.indexes().start);
             if first > next && has_table {
@@ -125,7 +128,7 @@ impl Survivor {
             flaws.push("the directory contains no data of a node".to_owned());
             return Err(invalid(flaws.join("; ")));
         }
-        if has_gaps && !store.auth_enabled() {
+        if has_gaps && !has_table && !store.auth_enabled() {
             flaws.push(OPEN_TO_ALL.to_owned());
         }
         if !can_start {
@@ -235,6 +238,51 @@ impl Survivor {
         self.store.flush().await?;
         self.store.backup_source()?.backup(&self.workers)
     }
+}
+
+/// What is left of a damaged table, unless the log gives all data anyway.
+fn salvaged_table(
+    disk: &Arc<dyn Disk>,
+    workers: &Workers,
+    flaws: &mut Vec<String>,
+    has_gaps: &mut bool,
+) -> io::Result<Option<FoundTable>> {
+    let stretches = salvage::stretches(disk.as_ref())?;
+    let reach =
+        |next, stretch: &Stretch| Some(stretch.indexes()).filter(|it| it.start <= next).map(|it| it.end);
+    if stretches.iter().try_fold(0, reach).is_some_and(|end| end > 0) {
+        return Ok(None);
+    }
+    let Salvaged { mended_pages, lost, keys, lost_leases } = match bellwether_store::salvage(disk) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+            flaws.push(format!("nothing of the table can be salvaged: {error}"));
+            return Ok(None);
+        }
+        salvaged => salvaged?,
+    };
+
+    *has_gaps = !lost.is_empty() || lost_leases > 0;
+    if mended_pages > 0 {
+        flaws.push(format!(
+            "a flipped bit was found by its checksum and put right, in {mended_pages} of its pages"
+        ));
+    }
+    if !*has_gaps {
+        flaws.push("no key of the table is lost".to_owned());
+    }
+    flaws.extend(lost.iter().map(|LostRows { from, to }| {
+        format!("lost: changes between revisions {from} and {to}. A key whose last change was among them has its earlier state")
+    }));
+    flaws.extend(
+        keys.iter()
+            .map(|key| format!("lost: probably the last change of {:?}", String::from_utf8_lossy(key))),
+    );
+    if lost_leases > 0 {
+        flaws.push(format!(
+            "lost: {lost_leases} leases. Their keys go after a minute, unless they are renewed"
+        ));
+    }
+    FoundTable::read(disk.as_ref(), workers)
 }
 
 /// Turns damage into a flaw. Other errors, such as a missing permission, are no reason to leave data out.

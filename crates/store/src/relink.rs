@@ -1,0 +1,49 @@
+//! Makes the rows of a table from changes that come from elsewhere: from a backup, or from the pages of a damaged
+//! table. Some changes may be missing, so each row is linked to the last one of its key that is there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::index::{Latest, Unordered};
+use super::row::{Row, RowId};
+use super::types::Lease;
+
+/// The lease of keys whose own one is not known. Their owner can still renew it, and otherwise they go.
+pub(super) const SUBSTITUTE_LEASE: Lease = Lease { ttl_s: 60, deadline_ms: 60_000 };
+
+#[derive(Default)]
+pub(super) struct Relinker {
+    pub index: Unordered,
+    /// The keys that exist and have a lease.
+    leased: BTreeMap<Bytes, i64>,
+}
+
+impl Relinker {
+    /// Returns the row with its link. `None` for the deletion of a key whose earlier rows are missing.
+    pub fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
+        let (is_tombstone, Row { create_revision, version, .. }) = (row.version == 0, &row);
+        let latest = Latest { id, create_revision: *create_revision, version: *version };
+        let made = self.index.update(&row.key, |before| match is_tombstone && before.is_none() {
+            true => Err(()),
+            false => Ok(latest),
+        });
+        let (before, _) = made.ok()?;
+
+        if is_tombstone || row.lease == 0 {
+            self.leased.remove(&row.key);
+        } else {
+            // A copy, because the key may share its memory with a whole page of values.
+            self.leased.insert(Bytes::copy_from_slice(&row.key), row.lease);
+        }
+        Some(match before {
+            Some(before) if is_tombstone => Row::tombstone(row.key, before.id),
+            before => Row { previous: before.map(|before| before.id), ..row },
+        })
+    }
+
+    /// The leases of the keys that exist.
+    pub fn leases(&self) -> BTreeSet<i64> {
+        self.leased.values().copied().collect()
+    }
+}

@@ -1,0 +1,223 @@
+//! Walks the trees in redb's file, and goes on after a damaged page, which redb itself cannot do. The layout is that
+//! of the one version of redb that we build with.
+//!
+//! Each page's checksum is in the page above it. So a sound page is proven to be part of the last commit, and a
+//! damaged one is known by the keys between which it lies.
+
+use std::io;
+
+use bellwether_base::env::File;
+use twox_hash::XxHash3_128;
+
+use crate::table::invalid;
+
+const PAGE_BYTES: u64 = 4096;
+const HEADER_BYTES: usize = 320;
+const SLOT_BYTES: usize = 128;
+const CHECKSUM_BYTES: usize = 16;
+const LEAF: u8 = 1;
+const BRANCH: u8 = 2;
+/// A flipped bit is found by trying each one. This many bytes may be hashed for that, which takes some seconds.
+const MENDING_BYTES: usize = 32 << 30;
+
+/// A page, and the checksum that it must have.
+#[derive(Clone, Copy)]
+struct Link {
+    number: u64,
+    checksum: u128,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Tree {
+    root: Option<Link>,
+    /// The sizes of the keys and of the values, if all have the same.
+    key_bytes: Option<usize>,
+    value_bytes: Option<usize>,
+}
+
+pub enum Found<'a> {
+    Item {
+        key: &'a [u8],
+        value: &'a [u8],
+    },
+    /// A damaged page, with the values that it seems to have. Nothing proves them.
+    Lost {
+        values: Vec<&'a [u8]>,
+    },
+}
+
+pub struct Pages<'a> {
+    file: &'a dyn File,
+    region_header_pages: u64,
+    region_data_pages: u64,
+    /// The tree that has the roots of the others, by their names.
+    catalog: Tree,
+    mending_bytes: usize,
+    /// The pages in which a single bit was wrong.
+    pub mended: u64,
+}
+
+/// A little-endian number, or 0 outside of the bytes.
+fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
+    let digits = bytes.get(at..at + width).unwrap_or_default();
+    digits.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
+}
+
+/// A root: whether there is one, and at another place its page and checksum.
+fn root(bytes: &[u8], flag_at: usize, at: usize) -> Option<Link> {
+    let link = Link { number: number(bytes, at, 8) as u64, checksum: number(bytes, at + 8, CHECKSUM_BYTES) };
+    (number(bytes, flag_at, 1) != 0).then_some(link)
+}
+
+impl<'a> Pages<'a> {
+    pub fn open(file: &'a dyn File) -> io::Result<Self> {
+        let mut header = [0; HEADER_BYTES];
+        file.read_at(0, &mut header)?;
+        let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
+        let mut pages = Self {
+            file,
+            region_header_pages: number(&header, 16, 4) as u64,
+            region_data_pages: number(&header, 20, 4) as u64,
+            catalog: Tree::default(),
+            mending_bytes: MENDING_BYTES,
+            mended: 0,
+        };
+
+        let end = SLOT_BYTES - CHECKSUM_BYTES;
+        if !pages.mend(slot, |slot| XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)) {
+            return Err(invalid("its header is damaged"));
+        }
+        pages.catalog.root = root(slot, 1, 8);
+        Ok(pages)
+    }
+
+    /// The tree with this name, which is empty if there is none.
+    pub fn tree(&mut self, name: &str) -> io::Result<Tree> {
+        let mut tree = Tree::default();
+        self.walk(self.catalog, &mut |found| {
+            let Found::Item { key, value } = found else {
+                return Err(invalid("its list of tables is damaged"));
+            };
+            if key == name.as_bytes() {
+                let width = |at| (number(value, at, 1) != 0).then(|| number(value, at + 1, 4) as usize);
+                tree = Tree { root: root(value, 9, 10), key_bytes: width(42), value_bytes: width(47) };
+            }
+            Ok(())
+        })?;
+        Ok(tree)
+    }
+
+    /// Reports the items and the damaged pages of a tree, in the order of its keys.
+    pub fn walk(&mut self, tree: Tree, each: &mut dyn FnMut(Found<'_>) -> io::Result<()>) -> io::Result<()> {
+        let mut todo = Vec::from_iter(tree.root);
+        while let Some(link) = todo.pop() {
+            let mut bytes = self.read(link.number);
+            let is_sound =
+                self.mend(&mut bytes, |bytes| Page { bytes, tree }.checksum() == Some(link.checksum));
+            let page = Page { bytes: &bytes, tree };
+            match (is_sound, bytes.first()) {
+                (true, Some(&BRANCH)) => todo.extend(page.children().rev()),
+                (true, _) => page.items().try_for_each(|(key, value)| each(Found::Item { key, value }))?,
+                (false, Some(&LEAF)) => {
+                    each(Found::Lost { values: page.items().map(|item| item.1).collect() })?
+                }
+                (false, _) => each(Found::Lost { values: Vec::new() })?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A page that cannot be read is empty, and so counts as damaged.
+    fn read(&self, number: u64) -> Vec<u8> {
+        const TWENTY_BITS: u64 = (1 << 20) - 1;
+        let (order, region) = (number >> 59, number >> 20 & TWENTY_BITS);
+        let region_start = 1 + region * (self.region_header_pages + self.region_data_pages);
+        let page = region_start + self.region_header_pages + ((number & TWENTY_BITS >> order) << order);
+        let mut bytes = vec![0; (PAGE_BYTES << order) as usize];
+        let read = self.file.read_at(page.saturating_mul(PAGE_BYTES), &mut bytes);
+        if read.is_ok() { bytes } else { Vec::new() }
+    }
+
+    /// Whether the bytes are sound, if need be after flipping one bit. With a checksum of 128 bits, that is no guess.
+    fn mend(&mut self, bytes: &mut [u8], is_sound: impl Fn(&[u8]) -> bool) -> bool {
+        if is_sound(bytes) {
+            return true;
+        }
+        let Some(left) = self.mending_bytes.checked_sub(8 * bytes.len() * bytes.len()) else { return false };
+        self.mending_bytes = left;
+        for bit in 0..8 * bytes.len() {
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            if is_sound(bytes) {
+                self.mended += 1;
+                return true;
+            }
+            bytes[bit / 8] ^= 1 << (bit % 8);
+        }
+        false
+    }
+}
+
+/// The bytes of a page, which may be anything.
+#[derive(Clone, Copy)]
+struct Page<'a> {
+    bytes: &'a [u8],
+    tree: Tree,
+}
+
+impl<'a> Page<'a> {
+    /// The number of keys.
+    fn count(self) -> usize {
+        number(self.bytes, 2, 2) as usize
+    }
+
+    /// Where the first `count` keys or values end, if they begin at `start`. Their ends are listed at `list`, unless
+    /// all have the same width.
+    fn end_of(self, count: usize, start: usize, width: Option<usize>, list: usize) -> usize {
+        match width {
+            Some(width) => start + count * width,
+            None if count == 0 => start,
+            None => number(self.bytes, list + 4 * (count - 1), 4) as usize,
+        }
+    }
+
+    fn list_bytes(self, width: Option<usize>) -> usize {
+        if width.is_some() { 0 } else { 4 * self.count() }
+    }
+
+    fn end_of_leaf_keys(self, count: usize) -> usize {
+        let start = 4 + self.list_bytes(self.tree.key_bytes) + self.list_bytes(self.tree.value_bytes);
+        self.end_of(count, start, self.tree.key_bytes, 4)
+    }
+
+    fn end_of_values(self, count: usize) -> usize {
+        let (start, list) = (self.end_of_leaf_keys(self.count()), 4 + self.list_bytes(self.tree.key_bytes));
+        self.end_of(count, start, self.tree.value_bytes, list)
+    }
+
+    fn checksum(self) -> Option<u128> {
+        let end = match *self.bytes.first()? {
+            LEAF => self.end_of_values(self.count()),
+            BRANCH => {
+                let (list, width) = (8 + (CHECKSUM_BYTES + 8) * (self.count() + 1), self.tree.key_bytes);
+                self.end_of(self.count(), list + self.list_bytes(width), width, list)
+            }
+            _ => return None,
+        };
+        self.bytes.get(..end).map(XxHash3_128::oneshot)
+    }
+
+    fn items(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        (0..self.count()).filter_map(move |item| {
+            let key = self.bytes.get(self.end_of_leaf_keys(item)..self.end_of_leaf_keys(item + 1))?;
+            Some((key, self.bytes.get(self.end_of_values(item)..self.end_of_values(item + 1))?))
+        })
+    }
+
+    fn children(self) -> impl DoubleEndedIterator<Item = Link> {
+        let children = self.count() + 1;
+        (0..children).map(move |child| Link {
+            checksum: number(self.bytes, 8 + CHECKSUM_BYTES * child, CHECKSUM_BYTES),
+            number: number(self.bytes, 8 + CHECKSUM_BYTES * children + 8 * child, 8) as u64,
+        })
+    }
+}

@@ -1,0 +1,324 @@
+//! The files of changes in a continuous backup. `docs/internals/format.md` has the layout.
+//!
+//! A file is a row of records, one for each page of changes. It grows as `N.open`, and never changes again once it
+//! has got an end mark and the name `N.changes`. Every checksum covers the series and the number of the file, so a
+//! file in the wrong place counts as damaged.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+
+use bellwether_base::env::disk::{sync_all, sync_data};
+use bellwether_base::types::Revision;
+use bellwether_node::{ChangePage, RevisionTime};
+use prost::Message;
+
+use super::series::Series;
+use crate::cli::ui::target::sync_directory_of;
+
+/// The first bytes of each record. The digit is the format.
+const MAGIC: &[u8; 8] = b"BWPAGE1\n";
+const END_MARK: &[u8; 8] = b"BWCLOSE\n";
+/// The numbers in a head after the magic: those of [`Head`], and the head's own checksum.
+const HEAD_FIELDS: usize = 8;
+const HEAD_BYTES: usize = MAGIC.len() + 8 * HEAD_FIELDS;
+/// The fastest level, because the cluster's writers may share this processor.
+const ZSTD_LEVEL: i32 = 1;
+
+/// What a record says about its page, so that a reader can skip the page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    pub after: Revision,
+    pub last: Revision,
+    /// The time of `last`, or 0.
+    pub last_time_ms: u64,
+    /// See [`ChangePage::complete_at_ms`].
+    pub complete_at_ms: u64,
+    pub has_users: bool,
+    body_bytes: u64,
+    body_checksum: u64,
+}
+
+impl Head {
+    /// The time up to which the changes are known with this record.
+    pub fn known_until_ms(&self) -> u64 {
+        self.last_time_ms.max(self.complete_at_ms)
+    }
+}
+
+/// How much of a file a pass verifies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Check {
+    Heads,
+    Everything,
+}
+
+/// One file of a series.
+#[derive(Clone)]
+pub struct ChangesFile {
+    series: Series,
+    pub number: u64,
+}
+
+impl ChangesFile {
+    pub fn of(series: &Series, number: u64) -> Self {
+        Self { series: series.clone(), number }
+    }
+
+    /// The path under which the file is found now.
+    pub fn path(&self) -> PathBuf {
+        let (open, closed) = self.series.paths_of_changes(self.number);
+        if !closed.exists() && open.exists() { open } else { closed }
+    }
+
+    fn checksum(&self, bytes: &[u8]) -> u64 {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(self.series.name().as_bytes()).update(&self.number.to_le_bytes()).update(bytes);
+        u64::from_le_bytes(*hasher.finalize().as_bytes().first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    pub fn read(&self) -> io::Result<Records> {
+        let (open, closed) = self.series.paths_of_changes(self.number);
+        // A copy may have both. The third attempt is for a file that is closed between the first two.
+        let mut found = Err(ErrorKind::NotFound.into());
+        for (path, is_closed) in [(&closed, true), (&open, false), (&closed, true)] {
+            if found.as_ref().is_err_and(|error: &io::Error| error.kind() == ErrorKind::NotFound) {
+                found = File::open(path).map(|file| (file, is_closed));
+            }
+        }
+        let (file, is_closed) = found?;
+        let left = file.metadata()?.len();
+        let (file, reader) = (self.clone(), BufReader::new(file));
+        Ok(Records { file, reader, is_closed, left, unread: None, sound_bytes: 0, is_half_written: false })
+    }
+
+    pub fn create(&self) -> io::Result<Appender> {
+        let (open, _) = self.series.paths_of_changes(self.number);
+        let out = File::options().append(true).create_new(true).mode(0o600).open(&open)?;
+        sync_directory_of(&open);
+        Ok(Appender { file: self.clone(), out, bytes: 0 })
+    }
+
+    /// Closes the file if a killed process has left it open, without the part that is not sound. Returns its last
+    /// head, or `None` after removing a file that has none.
+    pub fn recover(&self) -> io::Result<Option<Head>> {
+        let (mut records, mut last) = (self.read()?, None);
+        loop {
+            match records.next(Check::Everything) {
+                Ok(Some(head)) => last = Some(head),
+                Err(error) if records.is_closed || error.kind() != ErrorKind::InvalidData => {
+                    return Err(error);
+                }
+                Ok(None) | Err(_) => break,
+            }
+        }
+
+        let (open, _) = self.series.paths_of_changes(self.number);
+        if !records.is_closed && last.is_none() {
+            fs::remove_file(open)?;
+        } else if !records.is_closed {
+            let out = File::options().append(true).open(open)?;
+            out.set_len(records.sound_bytes)?;
+            Appender { file: self.clone(), out, bytes: records.sound_bytes }.close()?;
+        }
+        Ok(last)
+    }
+}
+
+/// A pass over a file.
+pub struct Records {
+    file: ChangesFile,
+    reader: BufReader<File>,
+    is_closed: bool,
+    /// The bytes that have not been read.
+    left: u64,
+    /// The last head, until its page is read or skipped.
+    unread: Option<Head>,
+    /// The end of the last record that was returned.
+    sound_bytes: u64,
+    /// Whether an open file ends within a record, as after a crash, or in a copy.
+    pub is_half_written: bool,
+}
+
+fn damaged(why: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, why)
+}
+
+impl Records {
+    /// Returns the next head, or `None` at the end.
+    pub fn next(&mut self, check: Check) -> io::Result<Option<Head>> {
+        if let Some(skipped) = self.unread.take() {
+            self.reader.seek_relative(skipped.body_bytes.cast_signed())?;
+            self.left -= skipped.body_bytes;
+        }
+        let bytes = self.take(self.left.min(HEAD_BYTES as u64))?;
+        if bytes == END_MARK || (bytes.is_empty() && !self.is_closed) {
+            return Ok(None);
+        }
+
+        let head = if bytes.len() == HEAD_BYTES { Some(self.parse(&bytes)?) } else { None };
+        let Some(head) = head.filter(|head| head.body_bytes <= self.left) else {
+            self.is_half_written = !self.is_closed;
+            return if self.is_closed {
+                Err(damaged("it is cut off, or its end is damaged"))
+            } else {
+                Ok(None)
+            };
+        };
+        self.unread = Some(head);
+        if check == Check::Everything {
+            self.body()?;
+        }
+        self.sound_bytes += HEAD_BYTES as u64 + head.body_bytes;
+        Ok(Some(head))
+    }
+
+    fn take(&mut self, bytes: u64) -> io::Result<Vec<u8>> {
+        let mut taken = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+        self.reader.read_exact(&mut taken)?;
+        self.left -= bytes;
+        Ok(taken)
+    }
+
+    fn parse(&self, bytes: &[u8]) -> io::Result<Head> {
+        let (fields, _) = bytes[MAGIC.len()..].as_chunks::<8>();
+        let field = |place: usize| u64::from_le_bytes(fields[place]);
+        if self.file.checksum(&bytes[..HEAD_BYTES - 8]) != field(HEAD_FIELDS - 1) {
+            return Err(damaged("it is damaged, or belongs to another series"));
+        }
+        if !bytes.starts_with(MAGIC) {
+            return Err(io::Error::new(ErrorKind::Unsupported, "a newer version has written it"));
+        }
+        let [after, last, last_time_ms, complete_at_ms, users, body_bytes, body_checksum] =
+            std::array::from_fn(field);
+        Ok(Head {
+            after,
+            last,
+            last_time_ms,
+            complete_at_ms,
+            has_users: users != 0,
+            body_bytes,
+            body_checksum,
+        })
+    }
+
+    fn body(&mut self) -> io::Result<Vec<u8>> {
+        let head = self.unread.take().expect("a page is read once, after its head");
+        let body = self.take(head.body_bytes)?;
+        match self.file.checksum(&body) == head.body_checksum {
+            true => Ok(body),
+            false => Err(damaged("it is damaged")),
+        }
+    }
+
+    /// The page of the head that [`Records::next`] has just returned, with [`Check::Heads`].
+    pub fn page(&mut self) -> io::Result<ChangePage> {
+        Ok(ChangePage::decode(zstd::decode_all(self.body()?.as_slice())?.as_slice())?)
+    }
+}
+
+/// The open file of a series.
+pub struct Appender {
+    pub file: ChangesFile,
+    out: File,
+    pub bytes: u64,
+}
+
+impl Appender {
+    /// Changes and users are durable when this function returns.
+    pub fn append(&mut self, page: &ChangePage) -> io::Result<Head> {
+        let body = zstd::bulk::compress(&page.encode_to_vec(), ZSTD_LEVEL)?;
+        let &ChangePage { after, last, complete_at_ms, .. } = page;
+        let (last_time_ms, has_users) =
+            (RevisionTime::find(&page.times, last).unwrap_or(0), page.users.is_some());
+        let (body_bytes, body_checksum) = (body.len() as u64, self.file.checksum(&body));
+
+        let fields = [after, last, last_time_ms, complete_at_ms, has_users.into(), body_bytes, body_checksum];
+        let mut record = [MAGIC, fields.map(u64::to_le_bytes).as_flattened()].concat();
+        record.extend(self.file.checksum(&record).to_le_bytes());
+        assert_eq!(record.len(), HEAD_BYTES);
+        record.extend(body);
+
+        self.out.write_all(&record)?;
+        self.bytes += record.len() as u64;
+        if last > after || has_users {
+            sync_data(&self.out)?;
+        }
+        Ok(Head { after, last, last_time_ms, complete_at_ms, has_users, body_bytes, body_checksum })
+    }
+
+    pub fn close(mut self) -> io::Result<()> {
+        self.out.write_all(END_MARK)?;
+        sync_all(&self.out)?;
+        let (open, closed) = self.file.series.paths_of_changes(self.file.number);
+        fs::rename(open, &closed)?;
+        sync_directory_of(&closed);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file with three records, and where each of them ends.
+    fn written(series: &Series) -> (Appender, [usize; 3]) {
+        let mut appender = ChangesFile::of(series, 1).create().expect("created");
+        let ends = [1, 2, 3].map(|revision| {
+            appender.append(&ChangePage::at(revision)).expect("written");
+            appender.bytes as usize
+        });
+        (appender, ends)
+    }
+
+    fn revisions(file: &ChangesFile) -> io::Result<Vec<Revision>> {
+        let mut records = file.read()?;
+        std::iter::from_fn(|| records.next(Check::Everything).transpose())
+            .map(|head| Ok(head?.last))
+            .collect()
+    }
+
+    #[test]
+    fn any_change_of_a_closed_file_is_noticed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let series = Series::create(dir.path(), "ab").expect("a series");
+        let file = ChangesFile::of(&series, 1);
+        written(&series).0.close().expect("closed");
+        let sound = fs::read(file.path()).expect("a file");
+        assert_eq!(revisions(&file).expect("sound"), [1, 2, 3]);
+
+        for at in 0..sound.len() {
+            let mut flipped = sound.clone();
+            flipped[at] ^= 1;
+            for changed in [&flipped[..], &sound[..at], &[&sound[..], &sound[..=at]].concat()] {
+                fs::write(file.path(), changed).expect("written");
+                assert!(revisions(&file).is_err(), "at byte {at}, with {} bytes", changed.len());
+            }
+        }
+        let renamed = ChangesFile::of(&series, 2);
+        fs::write(renamed.path(), sound).expect("written");
+        assert!(revisions(&renamed).is_err());
+    }
+
+    #[test]
+    fn a_file_that_was_left_open_anywhere_keeps_its_whole_records() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let series = Series::create(dir.path(), "ab").expect("a series");
+        let (file, (_, ends)) = (ChangesFile::of(&series, 1), written(&series));
+        let (open, closed) = series.paths_of_changes(1);
+        let all = [&fs::read(&open).expect("a file")[..], END_MARK].concat();
+
+        for length in (0..=all.len()).step_by(7).chain(ends) {
+            fs::write(&open, &all[..length]).expect("written");
+            let whole: Vec<Revision> =
+                (1..).zip(ends).filter(|(_, end)| *end <= length).map(|it| it.0).collect();
+            assert_eq!(revisions(&file).expect("readable"), whole);
+
+            assert_eq!(file.recover().expect("closed").map(|head| head.last), whole.last().copied());
+            assert!(!open.exists());
+            assert_eq!(revisions(&file).unwrap_or_default(), whole);
+            let _ = fs::remove_file(&closed);
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Which states the directory of a continuous backup gives.
+//!
+//! A *span* is a full backup with the changes that follow it without a gap. A file that is missing or damaged ends
+//! the span at its last sound record, and the next full backup begins another one. No state outside of a span is
+//! ever returned.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use bellwether_base::env::Workers;
+use bellwether_base::types::Revision;
+use bellwether_http::at::At;
+use bellwether_node::{BackupFile, ChangePage, Later};
+
+use super::changes::{ChangesFile, Check, Head};
+use super::series::{Full, Listing, Series, has_label};
+use super::{Backup, History, Point, Unpacked, clock, open_file, require_steady_clock, revision_at};
+use crate::cli::ui::output::{self, shell};
+use crate::cli::{Failure, cannot};
+
+pub struct Coverage {
+    dir: PathBuf,
+    /// Oldest first.
+    pub spans: Vec<Span>,
+    /// Each names a file that is missing or damaged.
+    pub faults: Vec<String>,
+    /// Each names a file that is not complete, which is no fault.
+    pub notes: Vec<String>,
+    /// The reason why the last span does not have the newest changes.
+    pub unreachable_end: Option<String>,
+}
+
+pub struct Span {
+    pub series: Series,
+    /// At least one.
+    pub fulls: Vec<Full>,
+    /// The files, each with its last sound record.
+    files: Vec<(u64, Head)>,
+    /// The first and the last time, if the changes reach the first full backup.
+    pub times_ms: Option<(u64, u64)>,
+}
+
+impl Span {
+    fn of(series: &Series, full: Full) -> Self {
+        Self { series: series.clone(), fulls: vec![full], files: Vec::new(), times_ms: None }
+    }
+
+    pub fn first(&self) -> Revision {
+        self.fulls[0].revision
+    }
+
+    pub fn last(&self) -> Revision {
+        self.files.last().map_or(0, |(_, head)| head.last).max(self.first())
+    }
+
+    /// Adds the next record, unless revisions are missing before it.
+    fn add(&mut self, number: u64, head: Head) -> io::Result<()> {
+        if head.after > self.last() {
+            let why = format!("the changes before it end at revision {}, not {}", self.last(), head.after);
+            return Err(io::Error::other(why));
+        }
+        self.files.pop_if(|(known, _)| *known == number);
+        self.files.push((number, head));
+
+        let time_ms = head.known_until_ms();
+        if head.last >= self.first() {
+            let (first, last) = self.times_ms.unwrap_or((time_ms, time_ms));
+            self.times_ms = Some((first, last.max(time_ms)));
+        }
+        Ok(())
+    }
+
+    /// The revisions and times, for people. The times are rounded so that `--at` accepts them.
+    pub fn describe(&self) -> String {
+        let times = self.times_ms.map(|(first, last)| (first.next_multiple_of(1000), last));
+        let times = times.filter(|(first, last)| first <= last);
+        let times = times.map(|(first, last)| format!("{} to {}, ", clock(first), clock(last)));
+        format!("{}revisions {} to {}", times.unwrap_or_default(), self.first(), self.last())
+    }
+
+    /// The records from a file on, up to the first one for which `is_last` holds.
+    fn records(&self, first_file: u64, is_last: impl Fn(&Head) -> bool) -> Records {
+        let files = self.files.iter().filter(|(number, _)| *number >= first_file);
+        let count = files.clone().position(|(_, end)| is_last(end)).map_or(usize::MAX, |last| last + 1);
+        Records(
+            files.take(count).map(|(number, end)| (ChangesFile::of(&self.series, *number), *end)).collect(),
+        )
+    }
+
+    fn revision_at(&self, time_ms: u64) -> Result<Revision, Failure> {
+        require_steady_clock(self.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
+        let is_after = |head: &Head| head.known_until_ms() > time_ms;
+        let file = self.files.iter().find(|(_, end)| is_after(end)).or(self.files.last());
+        let (number, end) = file.copied().expect("a span with times has a file");
+
+        // The first record that knows more than that time has the time of every revision that is in question.
+        let mut found = ChangePage::default();
+        let is_last = |head: &Head| is_after(head) || *head == end;
+        let read = self.records(number, |_| true).for_each(&is_last, &is_last, &mut |page| {
+            found = page;
+            Ok(())
+        });
+        read.map_err(Failure::error)?;
+        Ok(revision_at(&found.times, time_ms, found.last).clamp(found.after, found.last).max(self.first()))
+    }
+
+    /// The state at a revision of this span. With `time_ms`, later changes of users are left out.
+    fn backup(&self, revision: Revision, time_ms: Option<u64>, history: History) -> Result<Backup, Failure> {
+        let mut usable = self.fulls.iter().filter(|full| full.revision <= revision);
+        let full = if history == History::Whole { usable.next() } else { usable.next_back() };
+        let full = full.expect("the revision is in the span");
+
+        // Users have no revisions, so the records after the last needed change count, too, while nothing else changes.
+        let is_later =
+            |head: &Head| head.last > revision || time_ms.is_some_and(|it| head.complete_at_ms > it);
+        let (mut users, has_users) = (None, |head: &Head| head.has_users && !is_later(head));
+        let read =
+            self.records(self.fulls[0].first_file, is_later).for_each(&has_users, &is_later, &mut |page| {
+                users = page.users;
+                Ok(())
+            });
+        read.map_err(Failure::error)?;
+
+        let (after, is_last) = (full.revision, move |head: &Head| head.last >= revision);
+        let records = self.records(full.first_file, is_last);
+        let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
+            records.for_each(&|head| head.last > head.after.max(after), &is_last, each)
+        });
+        let file = open_full(&self.series, full)?.continued(Later { after, pages, users }).until(revision);
+        Ok(Backup { file: file.map_err(cannot("read", &full.path))?, path: full.path.clone() })
+    }
+}
+
+fn open_full(series: &Series, full: &Full) -> Result<BackupFile<Unpacked>, Failure> {
+    let opened = match has_label(&full.path, &series.label_of_full(full.revision)) {
+        Ok(true) => open_file(&full.path, false),
+        Ok(false) => {
+            Err(cannot("read", &full.path)("it is cut off or damaged, or belongs to another series"))
+        }
+        Err(error) => Err(cannot("read", &full.path)(error)),
+    };
+    opened.map_err(|failure| failure.hint("if you move it away, an earlier full backup takes its place"))
+}
+
+/// Files, each with the record at which it ends for this reader. The open one may have grown since.
+struct Records(Vec<(ChangesFile, Head)>);
+
+impl Records {
+    /// Calls `each` for the pages that are wanted. An error names the file.
+    fn for_each(
+        &self,
+        is_wanted: &dyn Fn(&Head) -> bool,
+        is_last: &dyn Fn(&Head) -> bool,
+        each: &mut dyn FnMut(ChangePage) -> io::Result<()>,
+    ) -> io::Result<()> {
+        for (file, end) in &self.0 {
+            let named = |error| io::Error::other(fault(file, &error));
+            let mut records = file.read().map_err(named)?;
+            loop {
+                let head = records.next(Check::Heads).map_err(named)?;
+                let head = head.ok_or_else(|| named(io::Error::other("it has become shorter")))?;
+                if is_wanted(&head) {
+                    each(records.page().map_err(named)?)?;
+                }
+                if is_last(&head) {
+                    return Ok(());
+                }
+                if head == *end {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn fault(file: &ChangesFile, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::NotFound => format!("{}: it is missing", file.path().display()),
+        _ => format!("{}: {error}", file.path().display()),
+    }
+}
+
+impl Coverage {
+    pub fn read(dir: &Path, check: Check) -> Result<Self, Failure> {
+        let all = Series::all_in(dir).map_err(cannot("read", dir))?;
+        if all.is_empty() {
+            return Err(Failure::error(format!("{} is no directory of `snapshot save --follow`", dir.display())).hint(
+                "name one backup file. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
+            ));
+        }
+        let (spans, faults, notes) = Default::default();
+        let mut coverage = Self { dir: dir.to_owned(), spans, faults, notes, unreachable_end: None };
+        all.iter().try_for_each(|series| coverage.add(series, check))?;
+        Ok(coverage)
+    }
+
+    fn add(&mut self, series: &Series, check: Check) -> Result<(), Failure> {
+        let Listing { mut fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
+        if fulls.is_empty() {
+            let note =
+                format!("{}: it has no full backup, so its changes give no state", series.dir.display());
+            self.unreachable_end = Some(note.clone());
+            self.notes.push(note);
+        }
+        if check == Check::Everything {
+            fulls.retain(|full| self.verify(series, full));
+        }
+
+        let mut numbers: Vec<u64> =
+            changes.into_iter().chain(fulls.iter().map(|full| full.first_file)).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        // A missing file is found by reading the one after each that exists.
+        let successors: Vec<u64> =
+            numbers.windows(2).filter(|it| it[0] + 1 < it[1]).map(|it| it[0] + 1).collect();
+        numbers.extend(successors);
+        numbers.sort_unstable();
+
+        let (mut span, mut fulls) = (None::<Span>, fulls.into_iter().peekable());
+        for number in numbers {
+            while let Some(full) = fulls.next_if(|full| full.first_file == number) {
+                match &mut span {
+                    Some(span) => span.fulls.push(full),
+                    None => (span, self.unreachable_end) = (Some(Span::of(series, full)), None),
+                }
+            }
+            let file = ChangesFile::of(series, number);
+            if let Err(error) = self.add_file(&file, span.as_mut(), check) {
+                self.add_fault(fault(&file, &error));
+                self.end(span.take());
+            }
+        }
+        self.end(span);
+        Ok(())
+    }
+
+    fn add_fault(&mut self, fault: String) {
+        self.unreachable_end = Some(fault.clone());
+        self.faults.push(fault);
+    }
+
+    fn verify(&mut self, series: &Series, full: &Full) -> bool {
+        let read = |file: BackupFile<_>| {
+            file.for_each_change(&Workers::Threads, &mut |_, _| Ok(())).map_err(cannot("read", &full.path))
+        };
+        open_full(series, full).and_then(read).map_err(|failure| self.add_fault(failure.to_string())).is_ok()
+    }
+
+    fn add_file(&mut self, file: &ChangesFile, mut span: Option<&mut Span>, check: Check) -> io::Result<()> {
+        let mut records = file.read()?;
+        while let Some(head) = records.next(check)? {
+            span.as_mut().map_or(Ok(()), |span| span.add(file.number, head))?;
+        }
+        if records.is_half_written {
+            self.notes
+                .push(format!("{}: its last record is half written, and is left out", file.path().display()));
+        }
+        Ok(())
+    }
+
+    /// A full backup that the changes do not reach still gives its own revision.
+    fn end(&mut self, span: Option<Span>) {
+        let Some(mut span) = span else { return };
+        let last = span.last();
+        let alone: Vec<Full> = span.fulls.extract_if(.., |full| full.revision > last).collect();
+        let alone: Vec<Span> = alone.into_iter().map(|full| Span::of(&span.series, full)).collect();
+        self.spans.push(span);
+        self.spans.extend(alone);
+    }
+
+    /// Selects a state, by default the newest one.
+    pub fn select(&self, at: Option<At>, history: History) -> Result<Backup, Failure> {
+        let (span, revision, time_ms) = match at.map_or(Point::Newest, Point::of) {
+            Point::Newest => self.newest().map(|span| (span, span.last(), None))?,
+            Point::Revision(revision) => {
+                let covers = |span: &Span| (span.first()..=span.last()).contains(&revision);
+                (self.only_span(&format!("revision {revision}"), covers)?, revision, None)
+            }
+            Point::Time(time_ms) => {
+                let covers = |span: &Span| {
+                    span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
+                };
+                let span = self.only_span(&clock(time_ms), covers)?;
+                (span, span.revision_at(time_ms)?, Some(time_ms))
+            }
+        };
+        span.backup(revision, time_ms, history)
+    }
+
+    fn newest(&self) -> Result<&Span, Failure> {
+        let (Some(span), None) = (self.spans.last(), &self.unreachable_end) else {
+            let why = self.unreachable_end.as_deref().unwrap_or("there is none");
+            return Err(
+                Failure::error(format!("the newest state cannot be read: {why}")).hint(self.choices())
+            );
+        };
+        self.notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
+        let time = span.times_ms.map(|(_, last)| format!(", as of {}", clock(last))).unwrap_or_default();
+        output::note(format_args!("note: the backup ends with revision {}{time}", span.last()));
+        Ok(span)
+    }
+
+    /// The series of different clusters, or of one that was rolled back, may have the same revisions.
+    fn only_span(&self, asked: &str, covers: impl Fn(&Span) -> bool) -> Result<&Span, Failure> {
+        let mut found: Vec<&Span> = self.spans.iter().filter(|span| covers(span)).collect();
+        found.dedup_by_key(|span| &span.series);
+        match found[..] {
+            [span] => Ok(span),
+            [] => {
+                self.faults
+                    .iter()
+                    .chain(&self.notes)
+                    .for_each(|fault| output::note(format_args!("note: {fault}")));
+                Err(Failure::error(format!("{} does not cover {asked}", self.dir.display()))
+                    .hint(self.choices()))
+            }
+            _ => {
+                let named = |span: &&Span| {
+                    format!("{} ({})", shell::word(&span.series.dir.to_string_lossy()), span.describe())
+                };
+                let hint = found.iter().map(named).collect::<Vec<_>>().join(" or ");
+                Err(Failure::usage(format!("{asked} is ambiguous, because several histories have it"))
+                    .hint(format!("name the directory of one: {hint}")))
+            }
+        }
+    }
+
+    fn choices(&self) -> String {
+        /// More would hide the error.
+        const SHOWN: usize = 3;
+        let newest = &self.spans[self.spans.len().saturating_sub(SHOWN)..];
+        match newest.iter().map(Span::describe).collect::<Vec<_>>().join("; ") {
+            none if none.is_empty() => "it has no complete full backup".to_owned(),
+            spans => format!("--at can select {spans}. `bellwether snapshot status DIR` shows everything"),
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Backups on this machine: single files, and the directories of `snapshot save --follow`.
+//!
+//! [`open`] selects a state of either kind as one [`Backup`], from which a command restores a node or reads [`Keys`].
+//! A directory has series (`series`) of full backups and of files of changes (`changes`). `coverage` finds the
+//! states that they give.
+
+pub mod changes;
+pub mod coverage;
+mod keys;
+pub mod series;
+mod unpack;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use bellwether_base::types::Revision;
+use bellwether_http::at::At;
+use bellwether_node::{BackupFile, RevisionTime};
+
+use self::coverage::Coverage;
+pub use self::keys::{Keys, Wanted};
+pub use self::unpack::Unpacked;
+use crate::cli::connect::at;
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+
+/// A revision may be this much younger than its recorded time.
+const PRECISION_MS: u64 = 1000;
+/// A time that goes back by more than this shows a wrong clock, and not just another leader's.
+const SKEW_MS: u64 = 5000;
+
+pub const POSSIBLY_STALE: &str =
+    "its node had no contact with a leader, so it may lack writes that were acknowledged before it was saved";
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct FromArgs {
+    /// Read a backup instead of the cluster: a file of Bellwether or etcd, or the directory of
+    /// `snapshot save --follow`
+    #[arg(long, value_name = "BACKUP")]
+    pub from: Option<PathBuf>,
+
+    /// Accept a backup without a hash, such as a copy of the file member/snap/db of etcd
+    #[arg(long, requires = "from")]
+    skip_hash_check: bool,
+}
+
+impl FromArgs {
+    /// Returns `None` without `--from`.
+    pub fn open(&self, at: Option<At>, history: History) -> Result<Option<Backup>, Failure> {
+        self.from.as_deref().map(|path| open(path, at, history, self.skip_hash_check)).transpose()
+    }
+}
+
+/// How far back the changes of a continuous backup are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    /// From the newest full backup that gives the state.
+    Short,
+    Whole,
+}
+
+/// One state, with the history that leads to it.
+pub struct Backup {
+    pub file: BackupFile<Unpacked>,
+    /// The file, or the full backup in a directory.
+    pub path: PathBuf,
+}
+
+/// Selects a state, by default the newest one.
+pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> Result<Backup, Failure> {
+    if path.is_dir() {
+        return Coverage::read(path, changes::Check::Heads)?.select(at, history);
+    }
+    let mut file = open_file(path, skips_hash)?;
+    if file.is_possibly_stale().map_err(cannot("read", path))? {
+        output::note(format_args!("warning: {}: {POSSIBLY_STALE}", path.display()));
+    }
+
+    let until = match at.map(Point::of) {
+        None | Some(Point::Newest) => None,
+        Some(Point::Revision(revision)) => Some(revision),
+        Some(Point::Time(time_ms)) => {
+            revision_in_file(&file.times().map_err(cannot("read", path))?, time_ms)?
+        }
+    };
+    if let Some(revision) = until {
+        file = file.until(revision).map_err(cannot("read", path))?;
+    }
+    Ok(Backup { file, path: path.to_owned() })
+}
+
+fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Failure> {
+    Unpacked::open(path).and_then(|file| BackupFile::open(file, skips_hash)).map_err(cannot("read", path))
+}
+
+/// The value of `--at`, on this machine's clock.
+#[derive(Clone, Copy)]
+enum Point {
+    Newest,
+    Revision(Revision),
+    Time(u64),
+}
+
+impl Point {
+    fn of(at: At) -> Self {
+        match at {
+            At::Revision(revision) => Self::Revision(revision),
+            At::Ago(ago) if ago.is_zero() => Self::Newest,
+            At::Ago(ago) => {
+                Self::Time(now_ms().saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)))
+            }
+            At::Time(time) => Self::Time(time.timestamp_millis().try_into().unwrap_or(0)),
+        }
+    }
+}
+
+fn now_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+pub fn time(time_ms: u64) -> SystemTime {
+    /// The last second that RFC 3339 can show.
+    const LAST_MS: u64 = 253_402_300_799_000;
+    SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms.min(LAST_MS))
+}
+
+/// A time as people see it, rounded down.
+pub fn clock(time_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(time(time_ms)).to_string()
+}
+
+/// Returns `None` for the file's last revision.
+fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revision>, Failure> {
+    let (Some(first), Some(last)) = (times.first(), times.last()) else {
+        return Err(Failure::usage("the backup has no times, as those of etcd and of older versions")
+            .hint("give --at a revision, as `bellwether history KEY --from BACKUP` lists them"));
+    };
+    if time_ms < first.time_ms {
+        let hint = format!(
+            "its oldest time is {}, revision {}",
+            clock(first.time_ms.next_multiple_of(1000)),
+            first.revision
+        );
+        return Err(
+            Failure::error(format!("{} is before the backup's history begins", clock(time_ms))).hint(hint)
+        );
+    }
+    require_steady_clock(times.iter().map(|it| it.time_ms), time_ms)?;
+
+    if time_ms >= last.time_ms {
+        output::note(format_args!(
+            "note: this is the end of the backup, whose last change is from {}. It has no later ones",
+            clock(last.time_ms)
+        ));
+        return Ok(None);
+    }
+    Ok(Some(revision_at(times, time_ms, last.revision)))
+}
+
+/// Fails if these times, which are in the order of their revisions, pass `time_ms` more than once.
+fn require_steady_clock(times: impl Iterator<Item = u64>, time_ms: u64) -> Result<(), Failure> {
+    let mut after = times.skip_while(|time| *time <= time_ms);
+    let Some(first) = after.next() else { return Ok(()) };
+    if after.any(|time| time <= time_ms && time + SKEW_MS < first) {
+        return Err(Failure::usage("the time is ambiguous, because a clock of the cluster was wrong")
+            .hint("give --at a revision, as `bellwether history KEY --from BACKUP` lists them"));
+    }
+    Ok(())
+}
+
+/// The newest revision up to `last` whose recorded time is not after `time_ms`. Tells the user, who can then see a
+/// mistake such as a wrong time zone.
+fn revision_at(times: &[RevisionTime], time_ms: u64, last: Revision) -> Revision {
+    let (before, after) = times.split_at(times.iter().take_while(|it| it.time_ms <= time_ms).count());
+    let revision = after.first().map_or(last, |next| next.revision.saturating_sub(1).min(last));
+    let is_recent = |it: &&RevisionTime| time_ms < it.time_ms + PRECISION_MS;
+    let certain = before.last().filter(is_recent).map_or(revision, |it| it.revision);
+
+    let asked = humantime::format_rfc3339_millis(time(time_ms)).to_string().replace(".000Z", "Z");
+    at::note(Some(&asked), revision, before.last().map(|it| clock(it.time_ms)), certain);
+    revision
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn times(pairs: &[(Revision, u64)]) -> Vec<RevisionTime> {
+        pairs.iter().map(|&(revision, seconds)| RevisionTime { revision, time_ms: seconds * 1000 }).collect()
+    }
+
+    #[test]
+    fn a_time_selects_the_last_revision_before_it() {
+        let times = times(&[(2, 100), (7, 110), (8, 120)]);
+        let at =
+            |seconds: u64| revision_in_file(&times, seconds * 1000).map_err(|failure| failure.to_string());
+        assert_eq!([at(100), at(109), at(110), at(120)], [Ok(Some(6)), Ok(Some(6)), Ok(Some(7)), Ok(None)]);
+        assert!(at(99).is_err_and(|why| why.contains("00:01:40Z, revision 2")));
+        assert!(revision_in_file(&[], 1).is_err());
+    }
+
+    #[test]
+    fn a_time_that_a_wrong_clock_has_shown_twice_is_refused() {
+        let times = times(&[(2, 100), (3, 200), (4, 150), (5, 300), (6, 298)]);
+        let is_refused = |seconds: u64| revision_in_file(&times, seconds * 1000).is_err();
+        assert_eq!([120, 160, 250, 299].map(is_refused), [false, true, false, false]);
+    }
+}

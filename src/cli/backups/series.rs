@@ -1,0 +1,204 @@
+//! The names in the directory of a continuous backup.
+//!
+//! ```text
+//! 0001-2026-01-31T120000Z-8f3a61c2d47e9b05/       a series: its number, its start, and its cluster
+//!     00000001-2026-01-31T120000Z-r52.db.zst      a full backup: the open file at its start, its time and revision
+//!     00000001.changes
+//!     00000002.open
+//! ```
+//!
+//! A *series* is one unbroken history. A gap, another cluster, or a cluster that was rolled back begins the next one.
+//! Numbers give the order, because a clock may go back. Other names are ignored.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use bellwether_base::types::Revision;
+
+use crate::cli::ui::target::sync_directory_of;
+use crate::cli::{Failure, cannot};
+
+const FULL: &str = ".db.zst";
+const SKIPPABLE_FRAME: u32 = 0x184D_2A5B;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Series {
+    number: u64,
+    name: String,
+    pub dir: PathBuf,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Full {
+    /// The changes after this backup are in the files from this number on.
+    pub first_file: u64,
+    pub revision: Revision,
+    pub time: SystemTime,
+    pub path: PathBuf,
+}
+
+/// The files of a series, in order.
+#[derive(Default)]
+pub struct Listing {
+    pub fulls: Vec<Full>,
+    /// The numbers of the files of changes.
+    pub changes: Vec<u64>,
+}
+
+/// A time in UTC without colons, which some file systems refuse.
+pub fn stamp(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string().replace(':', "")
+}
+
+/// Splits a name of the form `number-stamp-rest`.
+fn split(name: &str) -> Option<(u64, SystemTime, &str)> {
+    let ((number, stamp), rest) =
+        name.split_once("Z-").and_then(|(head, rest)| Some((head.split_once('-')?, rest)))?;
+    let (hour, minute, second) = (stamp.get(..13)?, stamp.get(13..15)?, stamp.get(15..)?);
+    let time = humantime::parse_rfc3339(&format!("{hour}:{minute}:{second}Z")).ok()?;
+    Some((number.parse().ok()?, time, rest))
+}
+
+fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+    let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
+    names.filter_map(Result::transpose).collect()
+}
+
+/// Text after a packed backup that says where it belongs. It is a skippable frame of zstd, which every decompressor
+/// ignores (RFC 8878, section 3.1.2).
+pub fn label(text: &str) -> Vec<u8> {
+    [&SKIPPABLE_FRAME.to_le_bytes(), &(text.len() as u32).to_le_bytes(), text.as_bytes()].concat()
+}
+
+pub fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
+    let (file, mut end) = (fs::File::open(file)?, vec![0; label.len()]);
+    let Some(start) = file.metadata()?.len().checked_sub(label.len() as u64) else { return Ok(false) };
+    std::os::unix::fs::FileExt::read_exact_at(&file, &mut end, start).map(|()| end == label)
+}
+
+impl Series {
+    fn at(dir: PathBuf) -> Option<Self> {
+        let name = dir.canonicalize().ok()?.file_name()?.to_str()?.to_owned();
+        let (number, ..) = split(&name).filter(|_| dir.is_dir())?;
+        Some(Self { number, name, dir })
+    }
+
+    /// The series in a directory, oldest first, or the one that it is.
+    pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
+        let mut all: Vec<Self> = names_in(dir)?.iter().filter_map(|name| Self::at(dir.join(name))).collect();
+        all.sort();
+        Ok(if all.is_empty() { Vec::from_iter(Self::at(dir.to_owned())) } else { all })
+    }
+
+    pub fn create(dir: &Path, cluster: &str) -> io::Result<Self> {
+        assert!(cluster.chars().all(|letter| letter.is_ascii_hexdigit()), "the caller has checked the id");
+        let number = Self::all_in(dir)?.last().map_or(1, |last| last.number + 1);
+        let name = format!("{number:04}-{}-{cluster}", stamp(SystemTime::now()));
+        let dir = dir.join(&name);
+        DirBuilder::new().mode(0o700).create(&dir)?;
+        sync_directory_of(&dir);
+        Ok(Self { number, name, dir })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn cluster(&self) -> &str {
+        split(&self.name).map_or("", |(_, _, cluster)| cluster)
+    }
+
+    /// The path of a file of changes while it is open, and afterwards.
+    pub fn paths_of_changes(&self, number: u64) -> (PathBuf, PathBuf) {
+        (self.dir.join(format!("{number:08}.open")), self.dir.join(format!("{number:08}.changes")))
+    }
+
+    pub fn path_of_full(&self, first_file: u64, revision: Revision) -> PathBuf {
+        self.dir.join(format!("{first_file:08}-{}-r{revision}{FULL}", stamp(SystemTime::now())))
+    }
+
+    /// The label by which a full backup shows that it has the right name and place.
+    pub fn label_of_full(&self, revision: Revision) -> Vec<u8> {
+        label(&format!("full backup of the Bellwether series {} at revision {revision}", self.name))
+    }
+
+    pub fn list(&self) -> io::Result<Listing> {
+        let mut listing = Listing::default();
+        for name in names_in(&self.dir)? {
+            let number = name.strip_suffix(".changes").or(name.strip_suffix(".open"));
+            listing.changes.extend(number.and_then(|number| number.parse::<u64>().ok()));
+            listing.fulls.extend(split(&name).and_then(|(first_file, time, rest)| {
+                let revision = rest.strip_prefix('r')?.strip_suffix(FULL)?.parse().ok()?;
+                Some(Full { first_file, revision, time, path: self.dir.join(&name) })
+            }));
+        }
+        listing.fulls.sort();
+        listing.changes.sort_unstable();
+        listing.changes.dedup();
+        Ok(listing)
+    }
+
+    /// Keeps the newest `keep` full backups of this series' cluster, with the changes after them, and deletes the
+    /// cluster's other files. Series of other clusters stay: this one may have been founded by mistake.
+    pub fn prune(&self, dir: &Path, keep: usize) -> Result<(), Failure> {
+        let (all, mut left) = (Self::all_in(dir).map_err(cannot("read", dir))?, keep);
+        for series in all.iter().rev().filter(|it| it.cluster() == self.cluster() && *it <= self) {
+            let Listing { fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
+            // Somebody else may be carrying the full backups away, and the changes still continue them.
+            if fulls.is_empty() && left > 0 {
+                continue;
+            }
+            let (old, kept) = fulls.split_at(fulls.len().saturating_sub(left));
+            left -= kept.len();
+            if old.is_empty() && left > 0 {
+                continue;
+            }
+
+            // The full backups go first, and the changes from the oldest on, so that a crash leaves no gap.
+            let first_kept = kept.first().map_or(u64::MAX, |full| full.first_file);
+            let changes = changes.into_iter().filter(|number| *number < first_kept);
+            let changes = changes.flat_map(|number| <[_; 2]>::from(series.paths_of_changes(number)));
+            for path in old.iter().map(|full| full.path.clone()).chain(changes) {
+                match fs::remove_file(&path) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    removed => removed.map_err(cannot("remove", &path))?,
+                }
+            }
+            // This fails, as it should, if the series has any files left.
+            let _ = fs::remove_dir(&series.dir);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pruning_keeps_the_newest_full_backups_of_the_cluster_and_all_that_follows_them() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let all = ["aa", "bb", "aa", "aa"].map(|cluster| {
+            let series = Series::create(dir.path(), cluster).expect("a series");
+            for number in 1..=4 {
+                fs::write(series.paths_of_changes(number).1, "").expect("written");
+            }
+            for first_file in [1, 3] {
+                fs::write(series.path_of_full(first_file, 10 * first_file), "").expect("written");
+            }
+            series
+        });
+        all[3].prune(dir.path(), 3).expect("pruned");
+
+        let left = all.map(|series| {
+            let Listing { fulls, changes } = series.list().unwrap_or_default();
+            (fulls.iter().map(|full| full.revision).collect::<Vec<_>>(), changes)
+        });
+        let whole = (vec![10, 30], vec![1, 2, 3, 4]);
+        assert_eq!(left, [(vec![], vec![]), whole.clone(), (vec![30], vec![3, 4]), whole]);
+        assert_eq!(Series::all_in(dir.path()).expect("readable").len(), 3);
+    }
+}

@@ -1,0 +1,100 @@
+//! The file of a backup, unpacked if need be, with a bar that shows how much of it has been read.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek};
+use std::path::Path;
+
+use bellwether_node::ReadAt;
+use flate2::bufread::MultiGzDecoder;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use zip::ZipArchive;
+
+use crate::cli::ui::target::directory_of;
+
+/// A reader verifies the hash while it reads the pages, so it reads each byte twice.
+const PASSES: u64 = 2;
+
+pub struct Unpacked {
+    file: File,
+    bar: ProgressBar,
+}
+
+fn bar(doing: &'static str, bytes: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg} {bar:30} {percent}%, {eta} left").expect("a template");
+    ProgressBar::new(bytes).with_style(style).with_message(doing).with_finish(ProgressFinish::AndClear)
+}
+
+impl Unpacked {
+    /// A packed backup goes into a file without a name, because its parts are not read in order. So does a pipe.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        let mut file = File::open(path)?;
+        if !file.metadata()?.is_file() {
+            file = copy(file, tempfile::tempfile()?)?;
+        }
+        let mut magic = Vec::new();
+        (&file).take(4).read_to_end(&mut magic)?;
+        file.rewind()?;
+
+        // Backups are often mounted read-only.
+        let temporary = || tempfile::tempfile_in(directory_of(path)).or_else(|_| tempfile::tempfile());
+        let unpacking = bar("unpacking", file.metadata()?.len());
+        let packed = BufReader::new(unpacking.wrap_read(&file));
+        let file = match magic[..] {
+            [0x28, 0xB5, 0x2F, 0xFD] => copy(zstd::Decoder::with_buffer(packed)?, temporary()?)?,
+            [0x1F, 0x8B, ..] => copy(MultiGzDecoder::new(packed), temporary()?)?,
+            [b'P', b'K', 3, 4] => unzip(packed, temporary()?)?,
+            [b'B', b'Z', b'h', _] => return Err(packed_with("bzip2")),
+            [0xFD, b'7', b'z', b'X'] => return Err(packed_with("xz")),
+            _ => file.try_clone()?,
+        };
+        drop(unpacking);
+
+        let mut mark = [0; 5];
+        if file.read_at(257, &mut mark).is_ok() && mark == *b"ustar" {
+            return Err(packed_with("tar"));
+        }
+        Ok(Self { bar: bar("reading", PASSES * file.metadata()?.len()), file })
+    }
+}
+
+fn packed_with(program: &str) -> io::Error {
+    io::Error::other(format!("it is packed with {program}; unpack it first"))
+}
+
+fn copy(mut from: impl Read, file: File) -> io::Result<File> {
+    let mut buffered = io::BufWriter::with_capacity(1 << 20, file);
+    io::copy(&mut from, &mut buffered)?;
+    let mut file = buffered.into_inner()?;
+    file.rewind()?;
+    Ok(file)
+}
+
+fn unzip(packed: impl Read + Seek, to: File) -> io::Result<File> {
+    let mut archive = ZipArchive::new(packed)?;
+    let mut files = Vec::new();
+    for index in 0..archive.len() {
+        let entry = archive.by_index_raw(index)?;
+        // The Finder of macOS adds such a file for each real one.
+        if entry.is_file() && !entry.name_raw().starts_with(b"__MACOSX/") {
+            files.push(index);
+        }
+    }
+    let [only] = files[..] else {
+        return Err(io::Error::other(format!(
+            "it is a zip archive of {} files; unpack the backup first",
+            files.len()
+        )));
+    };
+    copy(archive.by_index(only)?, to)
+}
+
+impl ReadAt for Unpacked {
+    fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.bar.inc(out.len() as u64);
+        self.file.read_at(offset, out)
+    }
+
+    fn bytes(&self) -> io::Result<u64> {
+        ReadAt::bytes(&self.file)
+    }
+}

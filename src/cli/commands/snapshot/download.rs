@@ -1,0 +1,175 @@
+//! Receives a backup from the best node that sends one.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use bellwether_client::{Client, Download, Error};
+use bellwether_node::HashCheck;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::{COMPRESSED, SHORT_PATIENCE};
+use crate::cli::ui::output;
+use crate::cli::ui::target::Target;
+use crate::cli::{Failure, cannot};
+
+const ZSTD_LEVEL: i32 = 3;
+/// A backup is synced after this many bytes. A node whose log is on the same disk may have to wait for a
+/// sync, and the wait grows with the unsynced data.
+const SYNC_BYTES: usize = 8 << 20;
+const MIB: f64 = 1048576.0;
+
+/// Where a backup goes, and the label that follows it.
+pub struct Place {
+    pub path: PathBuf,
+    pub label: Vec<u8>,
+}
+
+/// A whole backup that does not have its name yet.
+pub struct Received {
+    target: Target,
+    pub path: PathBuf,
+    pub revision: u64,
+    pub is_possibly_stale: bool,
+    bytes: u64,
+}
+
+impl Received {
+    /// Gives the backup its name, and returns a line about it.
+    pub fn finish(self) -> Result<String, Failure> {
+        let Self { target, path, revision, bytes, .. } = self;
+        target.finish().map_err(cannot("write to", &path))?;
+        Ok(format!("{}: revision {revision}, {bytes} bytes", path.display()))
+    }
+}
+
+/// Begins a backup at a follower, because the leader has the most work. Only if no node can confirm that it is
+/// current, the backup comes from the one with the newest data.
+async fn begin(client: &Client) -> Result<Download, Failure> {
+    client.check_endpoints().await?;
+    let mut nodes = client.status().await;
+    nodes.sort_by_key(|(_, answer)| answer.as_ref().map_or(2, |status| u8::from(status.leads())));
+
+    let (mut newest, mut refusal) = (None::<Download>, None);
+    for (endpoint, answer) in nodes {
+        if answer.is_err() && newest.is_some() {
+            break;
+        }
+        match client.of([endpoint])?.download("/v1/snapshot").await {
+            Ok(download) if !download.may_be_older() => return Ok(download),
+            Ok(download) => newest = newest.into_iter().chain([download]).max_by_key(Download::revision),
+            Err(error @ Error::Unauthenticated { .. }) if newest.is_none() => return Err(error.into()),
+            Err(error) => refusal = refusal.or(Some(error)),
+        }
+    }
+    newest.ok_or_else(|| refusal.map_or_else(|| Failure::error("no node is named"), Failure::from))
+}
+
+/// Why a backup was not saved.
+enum Unsaved {
+    /// The node that sent it is gone. Another one may have it.
+    Lost(Error),
+    Failed(Failure),
+}
+
+impl From<Failure> for Unsaved {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+/// Gives `copy` the file to write to, or what compresses it if the name asks for that.
+pub async fn write_to<E: From<Failure>>(
+    mut file: &File,
+    path: &Path,
+    copy: impl AsyncFnOnce(&mut dyn Write) -> Result<(), E>,
+) -> Result<(), E> {
+    if path.extension().is_none_or(|end| end != COMPRESSED) {
+        return copy(&mut file).await;
+    }
+    let mut encoder = zstd::Encoder::new(file, ZSTD_LEVEL).map_err(cannot("write to", name_of(path)))?;
+    copy(&mut encoder).await?;
+    encoder.finish().map_err(cannot("write to", name_of(path)))?;
+    Ok(())
+}
+
+/// The path as errors show it.
+pub fn name_of(path: &Path) -> &Path {
+    if path == Path::new("-") { Path::new("standard output") } else { path }
+}
+
+/// Receives a backup. `place` sees its head, and may refuse it.
+pub async fn receive(
+    client: &Client,
+    max_rate: Option<u32>,
+    place: impl Fn(&Download) -> Result<Place, Failure>,
+) -> Result<Received, Failure> {
+    for others in (0..client.endpoints().len()).rev() {
+        let mut download = begin(client).await?;
+        if others > 0 {
+            download.set_patience(SHORT_PATIENCE);
+        }
+        let Place { path, label } = place(&download)?;
+        let target = Target::open_new_private(&path).map_err(cannot("write to", name_of(&path)))?;
+        match write(&mut download, &target, &path, max_rate).await {
+            Ok(bytes) => {
+                target.file().write_all(&label).map_err(cannot("write to", &path))?;
+                let (revision, is_possibly_stale) =
+                    (download.revision().unwrap_or_default(), download.may_be_older());
+                return Ok(Received {
+                    target,
+                    path,
+                    revision,
+                    is_possibly_stale,
+                    bytes: bytes + label.len() as u64,
+                });
+            }
+            Err(Unsaved::Lost(error)) if others > 0 && target.is_file() => {
+                output::note(format_args!("{error}; trying again with another node"));
+            }
+            Err(Unsaved::Lost(error)) => return Err(error.into()),
+            Err(Unsaved::Failed(failure)) => return Err(failure),
+        }
+    }
+    Err(Failure::error("no node sent a complete backup"))
+}
+
+/// Writes what comes, and fails if that is not a whole backup. Returns how many bytes were written.
+async fn write(
+    download: &mut Download,
+    target: &Target,
+    path: &Path,
+    max_rate: Option<u32>,
+) -> Result<u64, Unsaved> {
+    let (file, name) = (target.file(), name_of(path));
+    let bar = ProgressBar::new(download.remaining().unwrap_or_default());
+    bar.set_style(
+        ProgressStyle::with_template("{bar:30} {bytes} of {total_bytes}, {eta} left").expect("a template"),
+    );
+    let (began, mut received, mut unsynced) = (Instant::now(), 0, 0);
+    let mut check = HashCheck::default();
+    let copy = async |out: &mut dyn Write| {
+        while let Some(part) = download.next().await.map_err(Unsaved::Lost)? {
+            check.add(&part);
+            out.write_all(&part).map_err(cannot("write to", name))?;
+            unsynced += part.len();
+            if unsynced >= SYNC_BYTES && target.is_file() {
+                bellwether_base::env::disk::sync_data(file).map_err(cannot("write to", name))?;
+                unsynced = 0;
+            }
+            bar.inc(part.len() as u64);
+            received += part.len();
+            if let Some(mib) = max_rate {
+                let due = Duration::from_secs_f64(received as f64 / (f64::from(mib) * MIB));
+                tokio::time::sleep(due.saturating_sub(began.elapsed())).await;
+            }
+        }
+        Ok::<_, Unsaved>(())
+    };
+    write_to(file, path, copy).await?;
+    bar.finish_and_clear();
+    check.end().map_err(cannot("save", name))?;
+    let length = file.metadata().map_err(cannot("read", name))?.len();
+    Ok(if target.is_file() { length } else { received as u64 })
+}

@@ -1,0 +1,290 @@
+//! `snapshot save --follow`: a continuous backup.
+//!
+//! Two loops fill a series (`backups::series`). One asks for the new changes every second and appends them, and the
+//! other saves full backups. So the changes go on while a large backup is received, and are never compacted meanwhile.
+//! The files are the only state, from which a restart continues. Failures end the command as they end a `schedule`.
+
+mod feed;
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bellwether_base::proto::log::Users;
+use bellwether_client::{Client, Download};
+use bellwether_node::{ChangePage, RevisionTime};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::feed::{Fed, Feed};
+use super::download::{self, Place};
+use super::schedule::{self, Failing};
+use super::{Save, note_if_open_in_etcd};
+use crate::cli::backups::POSSIBLY_STALE;
+use crate::cli::backups::changes::{Appender, ChangesFile, Head};
+use crate::cli::backups::series::Series;
+use crate::cli::connect::endpoints::{self, Access, Call};
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+
+const DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
+/// The pause after a page that had all changes.
+const POLL: Duration = Duration::from_millis(500);
+/// A file of changes is closed at this age or size, which is when a copy of only closed files gets them.
+const FILE_AGE: Duration = Duration::from_mins(1);
+const FILE_BYTES: u64 = 64 << 20;
+/// The first and the longest pause after a full backup has failed.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+
+/// The end of a series.
+#[derive(Clone, Copy)]
+struct End {
+    /// The number of the last file.
+    file: u64,
+    head: Head,
+    /// When the last page was asked for.
+    asked_at: Instant,
+}
+
+pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
+    let (client, dir) = (access.client()?, &options.file);
+    if dir == Path::new("-") {
+        return Err(Failure::usage("--follow needs a directory"));
+    }
+    schedule::note_if_login_expires(access);
+    schedule::prepare(dir)?;
+    let _lock = lock(dir)?;
+
+    endpoints::run(Call::Read, async {
+        let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir)?);
+        let mut is_first = true;
+        loop {
+            let (writer, first) = Writer::begin(dir, &mut feed, known.take()).await?;
+            if std::mem::take(&mut is_first) {
+                note_if_open_in_etcd(access, &client).await;
+            }
+            let (series, end) = (writer.series.clone(), writer.end.subscribe());
+            tokio::select! {
+                biased;
+                broken = writer.follow(&mut feed, first) => broken?,
+                failure = save_fulls(options, &client, &series, end) => return Err(failure),
+            }
+        }
+    })
+}
+
+/// Two processes would append to the same file.
+fn lock(dir: &Path) -> Result<File, Failure> {
+    let path = dir.join(".lock");
+    let file = File::options().append(true).create(true).open(&path).map_err(cannot("create", &path))?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            Err(Failure::error(format!("another `snapshot save --follow` writes to {}", dir.display()))
+                .hint("give each one a directory of its own"))
+        }
+        // Some shares have no locks.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
+    }
+}
+
+/// The newest series and its end, if it can be continued.
+fn last_series(dir: &Path) -> Result<Option<(Series, End)>, Failure> {
+    let Some(series) = Series::all_in(dir).map_err(cannot("read", dir))?.pop() else { return Ok(None) };
+    if series.dir == dir {
+        return Err(
+            Failure::usage(format!("{} is one series", dir.display())).hint("name the directory above it")
+        );
+    }
+    let listing = series.list().map_err(cannot("read", &series.dir))?;
+    for number in listing.changes.into_iter().rev() {
+        let file = ChangesFile::of(&series, number);
+        match file.recover() {
+            Ok(Some(head)) => {
+                return Ok(Some((series, End { file: number, head, asked_at: Instant::now() })));
+            }
+            Ok(None) => {}
+            Err(error) => {
+                output::note(format_args!(
+                    "warning: {}: {error}; a new series begins",
+                    file.path().display()
+                ));
+                break;
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the reason why a page does not continue a series.
+fn break_between(series: &Series, end: &Head, Fed { cluster, page, .. }: &Fed) -> Option<String> {
+    // A revision keeps its time, or gets an earlier one when the node thins its times out.
+    let is_rewritten =
+        RevisionTime::find(&page.times, page.after).is_some_and(|time| time > end.last_time_ms);
+    if cluster != series.cluster() {
+        Some(format!("another cluster answers, {cluster}"))
+    } else if page.after > end.last {
+        Some(format!("the changes after revision {} were compacted before they were saved", end.last))
+    } else if page.after < end.last || is_rewritten {
+        Some(format!("the cluster was rolled back, and no longer has the saved revision {}", end.last))
+    } else {
+        None
+    }
+}
+
+/// Appends pages to a series.
+struct Writer {
+    series: Series,
+    end: watch::Sender<End>,
+    open: Option<(Appender, Instant)>,
+    /// The users that were written last. They are not written again until they change.
+    users: Option<Users>,
+}
+
+impl Writer {
+    /// Continues the known series, or begins a new one. Also returns the next page.
+    async fn begin(
+        dir: &Path,
+        feed: &mut Feed<'_>,
+        known: Option<(Series, End)>,
+    ) -> Result<(Self, Fed), Failure> {
+        let writer = |series, end| Self { series, end: watch::Sender::new(end), open: None, users: None };
+        if let Some((series, end)) = known {
+            let fed = feed.next(Some(end.head.last)).await?;
+            let Some(why) = break_between(&series, &end.head, &fed) else {
+                report(format!("{}: continuing after revision {}", series.dir.display(), end.head.last));
+                return Ok((writer(series, end), fed));
+            };
+            note_break(&series, &why);
+        }
+
+        let fed = feed.next(None).await?;
+        let series = Series::create(dir, &fed.cluster).map_err(cannot("write to", dir))?;
+        report(format!("{}: following from revision {}", series.dir.display(), fed.page.after));
+        Ok((writer(series, End { file: 0, head: Head::default(), asked_at: fed.asked_at }), fed))
+    }
+
+    /// Returns when the history no longer continues the series.
+    async fn follow(mut self, feed: &mut Feed<'_>, mut fed: Fed) -> Result<(), Failure> {
+        loop {
+            let head = self.append(fed.page, fed.asked_at)?;
+            if head.complete_at_ms > 0 {
+                sleep(POLL).await;
+            }
+            fed = feed.next(Some(head.last)).await?;
+            if let Some(why) = break_between(&self.series, &head, &fed) {
+                note_break(&self.series, &why);
+                return self.close();
+            }
+        }
+    }
+
+    fn append(&mut self, mut page: ChangePage, asked_at: Instant) -> Result<Head, Failure> {
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|(open, since)| open.bytes >= FILE_BYTES || since.elapsed() >= FILE_AGE)
+        {
+            self.close()?;
+        }
+        let (open, _) = match &mut self.open {
+            Some(open) => open,
+            none => {
+                let file = ChangesFile::of(&self.series, self.end.borrow().file + 1);
+                none.insert((file.create().map_err(cannot("create", &file.path()))?, Instant::now()))
+            }
+        };
+
+        page.users = page.users.filter(|users| self.users.as_ref() != Some(users));
+        let head = open.append(&page).map_err(cannot("write to", &open.file.path()))?;
+        self.users = page.users.or(self.users.take());
+        self.end.send_replace(End { file: open.file.number, head, asked_at });
+        Ok(head)
+    }
+
+    fn close(&mut self) -> Result<(), Failure> {
+        let Some((open, _)) = self.open.take() else { return Ok(()) };
+        let path = open.file.path();
+        open.close().map_err(cannot("close", &path))
+    }
+}
+
+impl Drop for Writer {
+    /// After a signal, the last changes get into a closed file, too.
+    fn drop(&mut self) {
+        // A failed write may have left half a record, which must not get an end mark.
+        if let Some((open, _)) = self.open.take() {
+            let _ = open.file.recover();
+        }
+    }
+}
+
+fn note_break(series: &Series, why: &str) {
+    output::note(format_args!("warning: {} ends, because {why}. A new series begins", series.dir.display()));
+}
+
+/// The backup goes on if its report cannot be printed.
+fn report(line: String) {
+    if let Err(failure) = output::done(&line) {
+        output::note(format_args!("{line}: {failure}"));
+    }
+}
+
+/// Saves a full backup whenever one is due, and returns only the failure that ends the command.
+async fn save_fulls(
+    options: &Save,
+    client: &Client,
+    series: &Series,
+    mut end: watch::Receiver<End>,
+) -> Failure {
+    let interval = options.every.unwrap_or(DEFAULT_INTERVAL);
+    let age = series.list().ok().and_then(|listing| listing.fulls.last()?.time.elapsed().ok());
+    let mut pause = age.map_or(Duration::ZERO, |age| interval.saturating_sub(age));
+    let (mut failing, mut after_failure) = (Failing::default(), FIRST_PAUSE);
+    loop {
+        sleep(pause).await;
+        let saved = save_full(options, client, series, &mut end).await;
+        pause = match saved.map_err(|failure| failing.bear(failure)) {
+            Ok(()) => {
+                (failing, after_failure) = (Failing::default(), FIRST_PAUSE);
+                interval
+            }
+            Err(Ok(failure)) => {
+                output::note(format_args!("{}: the full backup failed: {failure}", series.dir.display()));
+                let next = (2 * after_failure).min(LONGEST_PAUSE);
+                std::mem::replace(&mut after_failure, next).min(interval)
+            }
+            Err(Err(lasting)) => return lasting,
+        };
+    }
+}
+
+async fn save_full(
+    options: &Save,
+    client: &Client,
+    series: &Series,
+    end: &mut watch::Receiver<End>,
+) -> Result<(), Failure> {
+    // A current backup has all that is saved by now, so no earlier file is needed to continue it.
+    let before = *end.borrow();
+    let place = |download: &Download| {
+        let revision = download.revision().unwrap_or_default();
+        if download.may_be_older() {
+            return Err(Failure::error(POSSIBLY_STALE));
+        }
+        if download.cluster() != Some(series.cluster()) || revision < before.head.last {
+            return Err(Failure::error("it is from another history than the changes"));
+        }
+        Ok(Place { path: series.path_of_full(before.file, revision), label: series.label_of_full(revision) })
+    };
+    let received = download::receive(client, options.max_rate, place).await?;
+
+    // Only a page from after the backup proves that both are of the same history. Otherwise the series ends here.
+    let (received_at, revision) = (Instant::now(), received.revision);
+    let confirms = |end: &End| end.asked_at >= received_at && end.head.last >= revision;
+    end.wait_for(confirms).await.map_err(Failure::error)?;
+    let saved = received.finish()?;
+    let pruned = series.prune(&options.file, options.keep as usize);
+    report(saved);
+    pruned
+}

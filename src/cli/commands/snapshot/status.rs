@@ -1,0 +1,78 @@
+//! `snapshot status`: verifies a backup, and says what it holds.
+
+use std::path::Path;
+
+use bellwether_base::env::Workers;
+use bellwether_node::Restored;
+
+use super::OPEN_IN_ETCD;
+use crate::cli::backups::changes::Check;
+use crate::cli::backups::coverage::{Coverage, Span};
+use crate::cli::backups::series::Series;
+use crate::cli::backups::{self, History};
+use crate::cli::local::etcd_data;
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+
+pub fn run(path: &Path, skips_hash: bool) -> Result<(), Failure> {
+    if !path.is_dir() {
+        return describe_file(path, skips_hash);
+    }
+    match Series::all_in(path).map_err(cannot("read", path))?.is_empty() {
+        true => etcd_data::describe(path),
+        false => describe_directory(path),
+    }
+}
+
+fn describe_file(path: &Path, skips_hash: bool) -> Result<(), Failure> {
+    let backup = backups::open(path, None, History::Short, skips_hash)?.file;
+    let Restored { keys, revision, .. } = backup.look(&Workers::Threads).map_err(cannot("read", path))?;
+    let is_open = backup.is_open_in_etcd().map_err(cannot("read", path))?;
+    let is_stale = backup.is_possibly_stale().map_err(cannot("read", path))?;
+    // Its bar goes before anything is printed.
+    drop(backup);
+
+    if is_open {
+        output::note(OPEN_IN_ETCD);
+    }
+    let verdict = if is_stale { "possibly stale" } else { "complete" };
+    output::line(format_args!("{}: {keys} keys at revision {revision}, {verdict}", path.display()))
+}
+
+fn describe_directory(dir: &Path) -> Result<(), Failure> {
+    let Coverage { spans, faults, notes, .. } = Coverage::read(dir, Check::Everything)?;
+    for (place, span) in spans.iter().enumerate() {
+        let before = place.checked_sub(1).map(|before| &spans[before]);
+        if let Some(before) = before {
+            output::line(gap(before, span))?;
+        }
+        let (name, fulls) = (span.series.name(), span.fulls.len());
+        let noun = if fulls == 1 { "full backup" } else { "full backups" };
+        output::line(format_args!("{name}: {}, {fulls} {noun}", span.describe()))?;
+    }
+    notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
+    faults.iter().for_each(|fault| output::error(fault));
+
+    match (faults.is_empty(), spans.is_empty()) {
+        (_, true) => Err(Failure::error(format!("nothing can be restored from {}", dir.display()))),
+        (false, _) => {
+            Err(Failure::error("files are damaged or missing").hint("the states above can still be restored"))
+        }
+        (true, _) => output::line(format_args!("{}: all files are sound", dir.display())),
+    }
+}
+
+/// What lies between two spans.
+fn gap(before: &Span, after: &Span) -> String {
+    let (end, start) = (before.last(), after.first());
+    let times = before.times_ms.zip(after.times_ms);
+    let times = times
+        .map(|((_, end), (start, _))| format!(" from {} to {}", backups::clock(end), backups::clock(start)));
+    let what = match start.checked_sub(end) {
+        _ if before.series.cluster() != after.series.cluster() => "another cluster follows".to_owned(),
+        Some(2..) => format!("revisions {} to {} are missing", end + 1, start - 1),
+        Some(_) if before.series == after.series => "no revision is missing".to_owned(),
+        _ => "the history after it may be another one".to_owned(),
+    };
+    format!("gap{}: {what}", times.unwrap_or_default())
+}

@@ -1,0 +1,60 @@
+//! The damaged table of a single node, whose log no longer has the early entries.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::backup_reads::{expect_failure, out, run};
+use crate::support::{Cluster, PATIENCE, PATIENT, eventually, told};
+
+const KEYS: usize = 300;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_page_costs_at_most_its_own_keys() {
+    let short_log =
+        [("LOG_SEGMENT_BYTES", "65536"), ("LOG_KEEP_ENTRIES", "10"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
+    let node = Cluster::started(1, &[&[PATIENT], &short_log[..]].concat()).await;
+    let (dir, log) = (tempfile::tempdir().expect("a directory"), node.data_dir(0).join("log"));
+    let segments = || fs::read_dir(&log).expect("a log").flatten().map(|entry| entry.file_name());
+    let first = segments().min();
+    for key in 0..KEYS {
+        node.put(0, &format!("/key/k/{key:03}?ttl=1h"), &json!(format!("<{key:03}>{:900}", "")).to_string())
+            .await
+            .expect(200);
+    }
+    eventually(PATIENCE, || async {
+        (segments().min() != first).then_some(()).ok_or("not purged".to_owned())
+    })
+    .await;
+    let all = out(&node, "get k/ --prefix --output jsonl");
+    node.stop(0).await;
+
+    let (table, file) = (node.data_dir(0).join("state.redb"), dir.path().join("backup.db"));
+    let sound = fs::read(&table).expect("a table");
+    let salvage = |damage: &[u8]| {
+        // Free pages may have the value, too.
+        let mut damaged = sound.clone();
+        let places = sound.windows(5).enumerate().filter(|(_, text)| *text == b"<100>");
+        places.for_each(|(at, _)| damaged[at..][..damage.len()].copy_from_slice(damage));
+        fs::write(&table, &damaged).expect("written");
+
+        let saved = run(
+            &node,
+            &format!("snapshot save {} --data-dir {}", file.display(), node.data_dir(0).display()),
+        );
+        assert!(fs::read(&table).expect("a table") == damaged, "the directory is only read");
+        (saved, out(&node, &format!("get k/ --prefix --output jsonl --from {}", file.display())))
+    };
+
+    let (saved, keys) = salvage(b"=");
+    expect_failure(&saved, 0, "no key of the table is lost");
+    assert_eq!(keys, all);
+
+    let (saved, keys) = salvage(b"\0\0\0\0\0");
+    expect_failure(&saved, 9, "the last change of \"k/100\"");
+    let missing: Vec<&str> = all.lines().filter(|line| !keys.contains(line)).collect();
+    assert!((1..=8).contains(&missing.len()) && keys.lines().count() + missing.len() == KEYS, "{missing:?}");
+    for line in missing {
+        assert!(told(&saved).contains(&line["{\"key\":".len()..][.."\"k/100\"".len()]), "{}", told(&saved));
+    }
+}
