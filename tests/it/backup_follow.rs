@@ -284,3 +284,38 @@ async fn a_time_selects_keys_leases_and_users() {
     let roles = out(&new, "role list");
     assert!(roles.contains("early") && !roles.contains("late"), "{roles}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_status_calls_covered_can_be_read_despite_damage_elsewhere() {
+    let (node, dir) = (Cluster::started(1, &[PATIENT]).await, tempfile::tempdir().expect("a directory"));
+    let dir = dir.path();
+    out(&node, "role add reader");
+    // Each run has a file of changes and at least one full backup.
+    for revision in 2..=4 {
+        node.put(0, "/key/k/0", &revision.to_string()).await.expect(200);
+        let archiver = follow(&node, dir, &["--every=1s"]);
+        let is_saved =
+            || async { files(dir, &format!("-r{revision}.db.zst")).pop().ok_or("none".to_owned()) };
+        eventually(PATIENCE, is_saved).await;
+        stop(archiver).await;
+    }
+    let read = || run(&node, &format!("get k/0 --from {}", dir.display()));
+    let damage = |file: &Path| {
+        let mut bytes = fs::read(file).expect("a file");
+        bytes[80] ^= 1;
+        fs::write(file, bytes).expect("written");
+    };
+
+    // A copy of the closed files lacks the one that was open during the last full backup.
+    let (changes, aside) = (files(dir, ".changes"), dir.join("aside"));
+    fs::rename(&changes[2], &aside).expect("moved");
+    out(&node, &format!("snapshot status {}", dir.display()));
+    assert_eq!(read().stdout, b"4\n");
+    fs::rename(&aside, &changes[2]).expect("moved");
+
+    damage(&changes[0]);
+    assert_eq!(read().stdout, b"4\n");
+    files(dir, "-r4.db.zst").iter().for_each(|full| damage(full));
+    expect_failure(&read(), 0, "-r4.db.zst");
+    assert_eq!(read().stdout, b"4\n");
+}

@@ -95,7 +95,7 @@ async fn packed_backups_are_read_and_damaged_ones_give_nothing() {
     let (node, dir) = (filled().await, tempfile::tempdir().expect("a directory"));
     let plain = fs::read(save(&node, dir.path(), "backup.db")).expect("a backup");
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(&plain).expect("packed");
+    gzip.write_all(&fs::read(save(&node, dir.path(), "backup.db.zst")).expect("a backup")).expect("packed");
     let mut zip = zip::ZipWriter::new(std::io::Cursor::new(Vec::new()));
     zip.start_file("on-demand-1", zip::write::SimpleFileOptions::default()).expect("a file");
     zip.write_all(&plain).expect("packed");
@@ -146,6 +146,11 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
     assert!(told(&revert("--yes")).contains("0 restored, 0 changed, 1 deleted"));
     assert_eq!(out(&node, "export app/ --format jsonl"), before);
     assert_eq!((out(&node, "get app/line --raw"), out(&node, "get other")), ("1\n".into(), "2\n".into()));
+
+    assert!(told(&revert("--yes")).contains("nothing to revert"));
+    // `app/db/port` gets a line end after its number.
+    node.post(0, "/v3/kv/put", r#"{"key":"YXBwL2RiL3BvcnQ=","value":"MS4wMAo="}"#).await.expect(200);
+    assert!(told(&revert("--yes")).contains("0 restored, 1 changed"));
 
     out(&node, &format!("revert app/color --from {file} --at 2"));
     assert_eq!(out(&node, "get app/color"), "\"red\"\n");
@@ -223,6 +228,10 @@ async fn an_import_makes_no_ephemeral_key_permanent_by_accident() {
     let place = out(&node, "ls locks/ -a --output raw").trim().to_owned();
     let exported = out(&node, "export --format jsonl");
     assert!(!exported.contains("locks/") && exported.contains("\"lease\""), "{exported}");
+    let file = dir.path().join("keys.jsonl");
+    fs::write(&file, "{\"key\":\"other\",\"value\":true}").expect("written");
+    out(&node, &format!("import {} --prefix= --delete --all", file.display()));
+    assert_eq!(out(&node, "ls -a --output raw locks/").trim(), place, "its holder keeps the lock");
     child::signal(&holder, rustix::process::Signal::TERM);
     eventually(PATIENCE, || async {
         Some(out(&node, "ls locks/")).filter(String::is_empty).ok_or("held".to_owned())
@@ -231,12 +240,9 @@ async fn an_import_makes_no_ephemeral_key_permanent_by_accident() {
 
     // Older exports have the places, without their leases.
     let leased = exported.lines().find(|line| line.contains("\"lease\"")).expect("a line");
-    let file = dir.path().join("keys.jsonl");
     fs::write(&file, format!("{leased}\n{}\n", json!({"key": place, "value": 1}))).expect("written");
     out(&node, "del other");
     expect_failure(&run(&node, &format!("import {}", file.display())), 0, "would now stay forever: 2 keys");
-    assert!(out(&node, &format!("import {} --permanent", file.display())).starts_with("1 added"));
-
-    out(&node, &format!("put {place} 1"));
+    assert!(out(&node, &format!("import {} --permanent", file.display())).starts_with("2 added"));
     assert!(out(&node, "lock --list").contains("job"), "a key without a lease holds the lock, too");
 }

@@ -294,8 +294,9 @@ async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not()
 
     cluster.post(0, "/v3/election/leader", r#"{"name":"YQ=="}"#).await.expect(500);
     cluster.post(0, "/v3/kv/put", &json!({"key": "YQ==", "value": "A".repeat(3_000_000)}).to_string()).await;
-    let mut stalled =
-        Raw::request(cluster.port(0), b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n1").await;
+    let head = b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
+    let mut stalled = Raw::request(cluster.port(0), head).await;
+    assert_eq!(stalled.hear_head().await.status(), Some(100));
     // The client's patience is part of the test's input.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     stalled.half_close().await;

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, Loss, Mishap, PATIENCE, Request, Rng, bellwether, eventually, seed, told,
+    Cluster, Files, Loss, Mishap, PATIENCE, Request, Rng, bellwether, done, eventually, seed, told,
 };
 
 /// Values of this size fill a segment with a few writes.
@@ -209,10 +209,14 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         left.write(&dir);
 
         let saved = bellwether(&["snapshot", "save", text(&backup), "--data-dir", text(&dir)]);
-        assert!(saved.status.success() && told(&saved).contains("may be missing"), "{missing:?}: {saved:?}");
+        let code = Some(if has_all { 0 } else { 9 });
+        assert!(
+            saved.status.code() == code && told(&saved).contains("may be missing"),
+            "{missing:?}: {saved:?}"
+        );
         assert_eq!(told(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
         assert_eq!(told(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
-        let status = told(&bellwether(&["snapshot", "status", text(&backup)]));
+        let status = done(&["snapshot", "status", text(&backup)]);
         let keys: usize = status.split(' ').nth(1).and_then(|keys| keys.parse().ok()).expect(&status);
         assert!(
             if has_all { keys == KEYS } else { (KEYS / 2..KEYS).contains(&keys) },
@@ -228,9 +232,10 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         let (to, port) = (new.data_dir(0), new.port(0).to_string());
         let flags = ["--apply", "--data-dir", text(&to), "--port", &port, "--node-id", new.name(0)];
         let recovered = bellwether(&[&["recover", text(&dir)], &flags[..]].concat());
-        assert!(recovered.status.success(), "{missing:?}: {recovered:?}");
+        assert_eq!(recovered.status.code(), code, "{missing:?}: {recovered:?}");
         new.start(0).await;
         expect_keys(&new, keys, &format!("{missing:?}")).await;
+        fs::remove_file(&backup).expect("removed");
         assert_eq!(left.changes(&Files::read(&dir)), [""; 0], "{missing:?}");
     }
 }

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
-use crate::support::{Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, told};
+use crate::support::{
+    Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, others, told,
+};
 
 const WRITES: usize = 50;
 pub const FENCED: &str = "a data directory was rolled back";
@@ -65,9 +67,13 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     let [_, restored, _] = roles(&cluster).await;
     cluster.stop(restored).await;
     let copy = keep_copy(&cluster, restored);
-    cluster.start(restored).await;
-    let leader = cluster.wait_leader().await;
+    let leader = cluster.wait_leader_among(&others(restored)).await;
     let witness = 3 - restored - leader;
+    let met = || std::fs::read(cluster.data_dir(witness).join("peers")).ok();
+    let met_before = met();
+    cluster.start(restored).await;
+    // A start does not wait for a member that is slow.
+    eventually(PATIENCE, || async { (met() != met_before).then_some(()).ok_or("not met".to_owned()) }).await;
     cluster.kill9(witness);
     write(&cluster, leader).await;
 

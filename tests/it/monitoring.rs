@@ -26,6 +26,7 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists() {
 
     let cluster = Cluster::started_with_tls(3, &[("MAX_INFLIGHT_REQUESTS", "1")]).await;
     cluster.get(cluster.wait_leader().await, "/v1/snapshot").await.expect(200);
+    cluster.ask_until(0, Request::get("/v1/snapshot/changes"), 200).await;
     eventually(PATIENCE, || async {
         let mut shown = String::new();
         for i in 0..3 {

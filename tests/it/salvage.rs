@@ -36,6 +36,8 @@ async fn a_damaged_page_costs_at_most_its_own_keys() {
         let mut damaged = sound.clone();
         let places = sound.windows(5).enumerate().filter(|(_, text)| *text == b"<100>");
         places.for_each(|(at, _)| damaged[at..][..damage.len()].copy_from_slice(damage));
+        // No checksum covers this part of the header.
+        damaged[16] ^= 1;
         fs::write(&table, &damaged).expect("written");
 
         let saved = run(
@@ -50,7 +52,13 @@ async fn a_damaged_page_costs_at_most_its_own_keys() {
     expect_failure(&saved, 0, "no key of the table is lost");
     assert_eq!(keys, all);
 
+    let (refused, keys) = salvage(b"\0\0\0\0\0");
+    expect_failure(&refused, 1, "is not replaced");
+    assert_eq!(keys, all);
+
+    fs::remove_file(&file).expect("removed");
     let (saved, keys) = salvage(b"\0\0\0\0\0");
+    assert!(out(&node, &format!("snapshot status {}", file.display())).ends_with("partial\n"));
     expect_failure(&saved, 9, "the last change of \"k/100\"");
     let missing: Vec<&str> = all.lines().filter(|line| !keys.contains(line)).collect();
     assert!((1..=8).contains(&missing.len()) && keys.lines().count() + missing.len() == KEYS, "{missing:?}");

@@ -545,7 +545,11 @@ impl Store {
     /// The store as of its last flush, for backups.
     pub fn backup_source(&self) -> io::Result<BackupSource> {
         self.inner.shared.check()?;
-        Ok(BackupSource { view: self.inner.shared.state.read().view.clone(), is_possibly_stale: false })
+        Ok(BackupSource {
+            view: self.inner.shared.state.read().view.clone(),
+            is_possibly_stale: false,
+            is_partial: false,
+        })
     }
 
     /// The store as of its last flush. Call [`Store::flush`] first to include all changes.

@@ -7,9 +7,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use bellwether_base::env::Workers;
 use bellwether_base::types::Revision;
-use bellwether_http::at::At;
 use bellwether_node::{BackupFile, ChangePage, Later};
 
 use super::changes::{ChangesFile, Check, Head};
@@ -87,8 +85,8 @@ impl Span {
         )
     }
 
-    fn revision_at(&self, time_ms: u64) -> Result<Revision, Failure> {
-        require_steady_clock(self.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
+    /// Returns the revision at a time, and the number of the file that has this time.
+    fn revision_at(&self, time_ms: u64) -> Result<(Revision, u64), Failure> {
         let is_after = |head: &Head| head.known_until_ms() > time_ms;
         let file = self.files.iter().find(|(_, end)| is_after(end)).or(self.files.last());
         let (number, end) = file.copied().expect("a span with times has a file");
@@ -101,28 +99,35 @@ impl Span {
             Ok(())
         });
         read.map_err(Failure::error)?;
-        Ok(revision_at(&found.times, time_ms, found.last).clamp(found.after, found.last).max(self.first()))
+        let revision = revision_at(&found.times, time_ms, found.last).clamp(found.after, found.last);
+        Ok((revision.max(self.first()), number))
     }
 
-    /// The state at a revision of this span. With `time_ms`, later changes of users are left out.
-    fn backup(&self, revision: Revision, time_ms: Option<u64>, history: History) -> Result<Backup, Failure> {
-        let mut usable = self.fulls.iter().filter(|full| full.revision <= revision);
-        let full = if history == History::Whole { usable.next() } else { usable.next_back() };
-        let full = full.expect("the revision is in the span");
+    /// The state at a point of this span. Its files are verified, so an error shows damage.
+    fn backup(&self, point: Point, history: History) -> Result<Backup, Failure> {
+        let ((revision, last_file), time_ms) = match point {
+            Point::Newest => ((self.last(), u64::MAX), None),
+            Point::Revision(revision) => ((revision, u64::MAX), None),
+            Point::Time(time_ms) => (self.revision_at(time_ms)?, Some(time_ms)),
+        };
+        // A later backup of the same revision may have other users.
+        let usable =
+            self.fulls.iter().rfind(|full| full.revision <= revision && full.first_file <= last_file);
+        let full = usable.filter(|_| history == History::Short).unwrap_or(&self.fulls[0]);
 
         // Users have no revisions, so the records after the last needed change count, too, while nothing else changes.
         let is_later =
             |head: &Head| head.last > revision || time_ms.is_some_and(|it| head.complete_at_ms > it);
         let (mut users, has_users) = (None, |head: &Head| head.has_users && !is_later(head));
-        let read =
-            self.records(self.fulls[0].first_file, is_later).for_each(&has_users, &is_later, &mut |page| {
-                users = page.users;
-                Ok(())
-            });
+        let read = self.records(full.first_file, is_later).for_each(&has_users, &is_later, &mut |page| {
+            users = page.users;
+            Ok(())
+        });
         read.map_err(Failure::error)?;
 
         let (after, is_last) = (full.revision, move |head: &Head| head.last >= revision);
         let records = self.records(full.first_file, is_last);
+        records.verify(&is_last).map_err(Failure::error)?;
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
             records.for_each(&|head| head.last > head.after.max(after), &is_last, each)
         });
@@ -132,23 +137,34 @@ impl Span {
 }
 
 fn open_full(series: &Series, full: &Full) -> Result<BackupFile<Unpacked>, Failure> {
-    let opened = match has_label(&full.path, &series.label_of_full(full.revision)) {
-        Ok(true) => open_file(&full.path, false),
-        Ok(false) => {
-            Err(cannot("read", &full.path)("it is cut off or damaged, or belongs to another series"))
-        }
-        Err(error) => Err(cannot("read", &full.path)(error)),
-    };
-    opened.map_err(|failure| failure.hint("if you move it away, an earlier full backup takes its place"))
+    if !has_label(&full.path, &series.label_of_full(full.revision)).map_err(cannot("read", &full.path))? {
+        return Err(cannot("read", &full.path)("it is cut off or damaged, or belongs to another series"));
+    }
+    open_file(&full.path, false)?.verified().map_err(cannot("read", &full.path))
 }
 
 /// Files, each with the record at which it ends for this reader. The open one may have grown since.
 struct Records(Vec<(ChangesFile, Head)>);
 
 impl Records {
-    /// Calls `each` for the pages that are wanted. An error names the file.
+    /// Calls `each` for the pages that are wanted.
     fn for_each(
         &self,
+        is_wanted: &dyn Fn(&Head) -> bool,
+        is_last: &dyn Fn(&Head) -> bool,
+        each: &mut dyn FnMut(ChangePage) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.pass(Check::Heads, is_wanted, is_last, each)
+    }
+
+    fn verify(&self, is_last: &dyn Fn(&Head) -> bool) -> io::Result<()> {
+        self.pass(Check::Everything, &|_| false, is_last, &mut |_| Ok(()))
+    }
+
+    /// An error names the file.
+    fn pass(
+        &self,
+        check: Check,
         is_wanted: &dyn Fn(&Head) -> bool,
         is_last: &dyn Fn(&Head) -> bool,
         each: &mut dyn FnMut(ChangePage) -> io::Result<()>,
@@ -157,7 +173,7 @@ impl Records {
             let named = |error| io::Error::other(fault(file, &error));
             let mut records = file.read().map_err(named)?;
             loop {
-                let head = records.next(Check::Heads).map_err(named)?;
+                let head = records.next(check).map_err(named)?;
                 let head = head.ok_or_else(|| named(io::Error::other("it has become shorter")))?;
                 if is_wanted(&head) {
                     each(records.page().map_err(named)?)?;
@@ -186,7 +202,7 @@ impl Coverage {
         let all = Series::all_in(dir).map_err(cannot("read", dir))?;
         if all.is_empty() {
             return Err(Failure::error(format!("{} is no directory of `snapshot save --follow`", dir.display())).hint(
-                "name one backup file. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
+                "name one backup file, also of those that --every has saved. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
             ));
         }
         let (spans, faults, notes) = Default::default();
@@ -207,6 +223,7 @@ impl Coverage {
             fulls.retain(|full| self.verify(series, full));
         }
 
+        let last_file = changes.last().copied();
         let mut numbers: Vec<u64> =
             changes.into_iter().chain(fulls.iter().map(|full| full.first_file)).collect();
         numbers.sort_unstable();
@@ -226,7 +243,13 @@ impl Coverage {
                 }
             }
             let file = ChangesFile::of(series, number);
-            if let Err(error) = self.add_file(&file, span.as_mut(), check) {
+            if Some(number) > last_file {
+                // A copy of only the closed files lacks the one that was open during the last full backup.
+                self.notes.push(format!(
+                    "{}: it is not there, so the changes end before it",
+                    file.path().display()
+                ));
+            } else if let Err(error) = self.add_file(&file, span.as_mut(), check) {
                 self.add_fault(fault(&file, &error));
                 self.end(span.take());
             }
@@ -241,10 +264,7 @@ impl Coverage {
     }
 
     fn verify(&mut self, series: &Series, full: &Full) -> bool {
-        let read = |file: BackupFile<_>| {
-            file.for_each_change(&Workers::Threads, &mut |_, _| Ok(())).map_err(cannot("read", &full.path))
-        };
-        open_full(series, full).and_then(read).map_err(|failure| self.add_fault(failure.to_string())).is_ok()
+        open_full(series, full).map_err(|failure| self.add_fault(failure.to_string())).is_ok()
     }
 
     fn add_file(&mut self, file: &ChangesFile, mut span: Option<&mut Span>, check: Check) -> io::Result<()> {
@@ -269,23 +289,42 @@ impl Coverage {
         self.spans.extend(alone);
     }
 
-    /// Selects a state, by default the newest one.
-    pub fn select(&self, at: Option<At>, history: History) -> Result<Backup, Failure> {
-        let (span, revision, time_ms) = match at.map_or(Point::Newest, Point::of) {
-            Point::Newest => self.newest().map(|span| (span, span.last(), None))?,
-            Point::Revision(revision) => {
-                let covers = |span: &Span| (span.first()..=span.last()).contains(&revision);
-                (self.only_span(&format!("revision {revision}"), covers)?, revision, None)
-            }
+    pub fn select(dir: &Path, point: Point, history: History) -> Result<Backup, Failure> {
+        let quick = Self::read(dir, Check::Heads)?;
+        let failure = match quick.span_at(point, history)?.backup(point, history) {
+            Ok(backup) => return Ok(backup),
+            Err(failure) => failure,
+        };
+
+        // Other files may give the same state, as `snapshot status` would say.
+        output::note(format_args!("warning: {failure}. Verifying all files, to find a way around it"));
+        Self::read(dir, Check::Everything)?.span_at(point, history)?.backup(point, history)
+    }
+
+    fn span_at(&self, point: Point, history: History) -> Result<&Span, Failure> {
+        let span = match point {
+            Point::Newest => self.newest()?,
+            Point::Revision(revision) => self.only_span(&format!("revision {revision}"), |span| {
+                (span.first()..=span.last()).contains(&revision)
+            })?,
             Point::Time(time_ms) => {
                 let covers = |span: &Span| {
                     span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
                 };
                 let span = self.only_span(&clock(time_ms), covers)?;
-                (span, span.revision_at(time_ms)?, Some(time_ms))
+                require_steady_clock(span.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
+                span
             }
         };
-        span.backup(revision, time_ms, history)
+
+        let earlier = self.spans.iter().take_while(|it| !std::ptr::eq(*it, span)).last();
+        if let Some(earlier) = earlier.filter(|_| history == History::Whole) {
+            output::note(format_args!(
+                "note: this history goes back only to a gap or to another cluster. For the one before it, add --at {}",
+                earlier.last()
+            ));
+        }
+        Ok(span)
     }
 
     fn newest(&self) -> Result<&Span, Failure> {

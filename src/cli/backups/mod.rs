@@ -32,6 +32,8 @@ const SKEW_MS: u64 = 5000;
 pub const POSSIBLY_STALE: &str =
     "its node had no contact with a leader, so it may lack writes that were acknowledged before it was saved";
 
+pub const PARTIAL: &str = "it was salvaged from a damaged directory, and a part of the data is missing";
+
 #[derive(Clone, Debug, clap::Args)]
 pub struct FromArgs {
     /// Read a backup instead of the cluster: a file of Bellwether or etcd, or the directory of
@@ -69,11 +71,14 @@ pub struct Backup {
 /// Selects a state, by default the newest one.
 pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> Result<Backup, Failure> {
     if path.is_dir() {
-        return Coverage::read(path, changes::Check::Heads)?.select(at, history);
+        return Coverage::select(path, at.map_or(Point::Newest, Point::of), history);
     }
     let mut file = open_file(path, skips_hash)?;
     if file.is_possibly_stale().map_err(cannot("read", path))? {
         output::note(format_args!("warning: {}: {POSSIBLY_STALE}", path.display()));
+    }
+    if file.is_partial().map_err(cannot("read", path))? {
+        output::note(format_args!("warning: {}: {PARTIAL}", path.display()));
     }
 
     let until = match at.map(Point::of) {
@@ -95,7 +100,7 @@ fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Fail
 
 /// The value of `--at`, on this machine's clock.
 #[derive(Clone, Copy)]
-enum Point {
+pub enum Point {
     Newest,
     Revision(Revision),
     Time(u64),

@@ -13,6 +13,8 @@ use crate::cli::ui::target::directory_of;
 
 /// A reader verifies the hash while it reads the pages, so it reads each byte twice.
 const PASSES: u64 = 2;
+/// A file can unpack to itself.
+const LAYERS: usize = 3;
 
 pub struct Unpacked {
     file: File,
@@ -31,23 +33,11 @@ impl Unpacked {
         if !file.metadata()?.is_file() {
             file = copy(file, tempfile::tempfile()?)?;
         }
-        let mut magic = Vec::new();
-        (&file).take(4).read_to_end(&mut magic)?;
-        file.rewind()?;
-
-        // Backups are often mounted read-only.
-        let temporary = || tempfile::tempfile_in(directory_of(path)).or_else(|_| tempfile::tempfile());
-        let unpacking = bar("unpacking", file.metadata()?.len());
-        let packed = BufReader::new(unpacking.wrap_read(&file));
-        let file = match magic[..] {
-            [0x28, 0xB5, 0x2F, 0xFD] => copy(zstd::Decoder::with_buffer(packed)?, temporary()?)?,
-            [0x1F, 0x8B, ..] => copy(MultiGzDecoder::new(packed), temporary()?)?,
-            [b'P', b'K', 3, 4] => unzip(packed, temporary()?)?,
-            [b'B', b'Z', b'h', _] => return Err(packed_with("bzip2")),
-            [0xFD, b'7', b'z', b'X'] => return Err(packed_with("xz")),
-            _ => file.try_clone()?,
-        };
-        drop(unpacking);
+        // A tool may have packed our packed file again.
+        for _ in 0..LAYERS {
+            let Some(unpacked) = unpack(&file, path)? else { break };
+            file = unpacked;
+        }
 
         let mut mark = [0; 5];
         if file.read_at(257, &mut mark).is_ok() && mark == *b"ustar" {
@@ -55,6 +45,26 @@ impl Unpacked {
         }
         Ok(Self { bar: bar("reading", PASSES * file.metadata()?.len()), file })
     }
+}
+
+/// Returns `None` if the file is not packed.
+fn unpack(mut file: &File, path: &Path) -> io::Result<Option<File>> {
+    let mut magic = Vec::new();
+    file.take(4).read_to_end(&mut magic)?;
+    file.rewind()?;
+
+    // Backups are often mounted read-only.
+    let temporary = || tempfile::tempfile_in(directory_of(path)).or_else(|_| tempfile::tempfile());
+    let packed = BufReader::new(bar("unpacking", file.metadata()?.len()).wrap_read(file));
+    let unpacked = match magic[..] {
+        [0x28, 0xB5, 0x2F, 0xFD] => copy(zstd::Decoder::with_buffer(packed)?, temporary()?),
+        [0x1F, 0x8B, ..] => copy(MultiGzDecoder::new(packed), temporary()?),
+        [b'P', b'K', 3, 4] => unzip(packed, temporary()?),
+        [b'B', b'Z', b'h', _] => Err(packed_with("bzip2")),
+        [0xFD, b'7', b'z', b'X'] => Err(packed_with("xz")),
+        _ => return Ok(None),
+    };
+    unpacked.map(Some)
 }
 
 fn packed_with(program: &str) -> io::Error {

@@ -131,7 +131,7 @@ impl Export {
                     "note: {leases} keys have a lease, so an import skips them unless it has --permanent"
                 ),
                 _ => format!(
-                    "note: {leases} keys have a lease, which the export leaves out, so an import would keep them forever. \
+                    "note: {leases} keys have a lease. They are exported without it, so an import would keep them forever. \
                      Add --skip-leased, or use --format jsonl"
                 ),
             });

@@ -18,6 +18,7 @@ use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
+use crate::cli::connect::ranges::is_place;
 use crate::cli::formats::{Entry, FileFormat, Objects, PAGE_ROWS};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
@@ -98,7 +99,7 @@ pub struct Import {
     #[arg(long, requires = "delete", conflicts_with = "etcd")]
     all: bool,
 
-    /// Also import the keys that had a lease, which then stay forever. Places of locks and elections are never imported
+    /// Also import the keys that had a lease, or are named like the place of a lock, and then stay forever
     #[arg(long, conflicts_with = "etcd")]
     permanent: bool,
 
@@ -139,7 +140,7 @@ impl Import {
         output::done(tally)?;
         if tally.ephemeral > 0 {
             output::note(format_args!(
-                "note: left out, because they had a lease and would now stay forever: {}. --permanent imports them, except for locks and elections",
+                "note: left out, because they were meant to end and would now stay forever: {}. --permanent imports them",
                 output::keys(tally.ephemeral)
             ));
         }
@@ -159,7 +160,7 @@ impl Import {
     fn check_reach(&self) -> Result<(), Failure> {
         match (self.delete && self.prefix.as_deref() == Some(""), self.all) {
             (true, false) => {
-                Err(Failure::usage("the prefix is empty, so --delete would remove all other keys and locks")
+                Err(Failure::usage("the prefix is empty, so --delete would remove all other keys")
                     .hint("to make the whole store equal to the file, add --all"))
             }
             (false, true) => Err(Failure::usage("--all is for the whole store, whatever the prefix")
@@ -221,7 +222,8 @@ impl Import {
         let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
         let mut tally = Tally::default();
         while let Some(page) = pages.next().await? {
-            let mut others = page.entries.into_iter().filter_map(|entry| {
+            // No file has the places of locks and elections, and their holders are still at work.
+            let mut others = page.entries.into_iter().filter(|entry| !is_place(entry)).filter_map(|entry| {
                 // Only clients of etcd can delete a key that is not text.
                 let key = entry.key.as_str().filter(|key| !names.contain(key))?.to_owned();
                 Some(Change { key, before: Some(entry), after: None })

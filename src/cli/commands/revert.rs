@@ -142,6 +142,11 @@ impl Revert {
         endpoints::run_to_the_end(async {
             let mut signals = Signals::ending()?;
             if let Some(old) = backup {
+                if old.count() == 0 {
+                    output::note(
+                        "warning: the backup has no key with this prefix. Is it the right one, and the right time?",
+                    );
+                }
                 return reverting(old.revision)
                     .run(FromBackup::new(client, &self.key, old, self.since), &mut signals)
                     .await;
@@ -199,6 +204,8 @@ impl Revert {
                 None => true,
             };
         match (old, present) {
+            (None, None) if self.from.from.is_some() && !key.ends_with('/') => Err(Failure::key_not_found(key)
+                .hint("--at selects an earlier state of the backup, as `bellwether history KEY --from BACKUP` lists them")),
             (None, None) => Err(Failure::not_a_key(key)),
             (None, Some(_)) => {
                 client.delete(key, &options).await?;

@@ -13,7 +13,7 @@ use bellwether_client::{Client, Download};
 use clap::{ArgGroup, Subcommand};
 
 use self::download::{Place, name_of, write_to};
-use crate::cli::backups::{self, History, POSSIBLY_STALE};
+use crate::cli::backups::{self, History, PARTIAL, POSSIBLY_STALE};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
 use crate::cli::local::restore::Restore;
@@ -147,16 +147,20 @@ impl Save {
         self.report(endpoints::run(Call::Read, saving)?)
     }
 
-    /// A backup that may be stale replaces no other one, which may be the newer.
+    /// A backup that is in doubt replaces no other one, which may be the better.
+    fn require_new_file(&self, doubt: &str, exit: Exit) -> Result<(), Failure> {
+        if !self.file.metadata().is_ok_and(|old| old.is_file() && old.len() > 0) {
+            return Ok(());
+        }
+        let message =
+            format!("{} is not replaced, because the new backup is in doubt: {doubt}", self.file.display());
+        Err(Failure::new(exit, message).hint("save this backup under a new name"))
+    }
+
     fn place(&self, download: &Download) -> Result<Place, Failure> {
-        let replaces = self.file.metadata().is_ok_and(|old| old.is_file() && old.len() > 0);
-        if download.may_be_older() && replaces {
-            let message = format!(
-                "{} is not replaced, because the new backup is in doubt: {POSSIBLY_STALE}",
-                self.file.display()
-            );
-            return Err(Failure::new(Exit::NoLeader, message)
-                .hint("name all members with --endpoint, or save this backup under a new name"));
+        if download.may_be_older() {
+            let hint = "name all members with --endpoint, or save this backup under a new name";
+            self.require_new_file(POSSIBLY_STALE, Exit::NoLeader).map_err(|failure| failure.hint(hint))?;
         }
         Ok(Place { path: self.file.clone(), label: Vec::new() })
     }
@@ -174,6 +178,9 @@ impl Save {
         let Some((dir, node)) = nodes.last() else {
             return Err(Failure::usage("--data-dir names no directory"));
         };
+        if node.has_gaps {
+            self.require_new_file(PARTIAL, Exit::Error)?;
+        }
 
         write_to(target.file(), path, async |out| stopped::write_backup((dir, node), out, name).await)
             .await?;

@@ -237,7 +237,6 @@ impl ReadArgs {
             revision: self.revision,
             timeout: self.timeout,
             raw,
-            ..ReadOptions::default()
         };
         Selection { wanted, at: self.at, options }
     }

@@ -359,7 +359,7 @@ routes! { |request, body, scrape|
 
     SnapshotChanges: GET "/v1/snapshot/changes" [SINCE, TIMEOUT],
         root("the changes since a revision, for a continuous backup"),
-        PLAIN,
+        READ,
         Schema::default().or_bytes(),
         Box::pin(snapshot::changes(request)).await;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, BackupSource, ChangePage, HistoryReader, Pace, PageLimit, ReadError};
 
-use super::{ReadOptions, Session};
+use super::{Caller, ReadOptions, Session};
 
 /// How long a backup can be resumed after its end or after the connection broke. Until then, the
 /// table keeps the data that the backup needs.
@@ -35,7 +36,12 @@ const POSITION_KEPT: Duration = Duration::from_secs(5);
 const PAGE_BYTES: usize = 4 << 20;
 const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
 
-type Position = Mutex<Option<HistoryReader>>;
+/// The audit log gets one of the requests of a continuous backup in this time. All of them would bury the rest.
+const AUDITED_EVERY: Duration = Duration::from_mins(1);
+
+type Follower = (Caller, Option<IpAddr>);
+/// Readers at both ends of a page. The next request begins at the first one if the page has not arrived.
+type Position = Mutex<Vec<HistoryReader>>;
 
 #[derive(Default)]
 pub struct Backups {
@@ -45,6 +51,8 @@ pub struct Backups {
     positions: Mutex<BTreeMap<Revision, Weak<Position>>>,
     /// When the last page was sent that had all changes.
     followed_at: Mutex<Option<Instant>>,
+    /// The last request for a page that went into the audit log.
+    audited: Mutex<Option<(Follower, Instant)>>,
 }
 
 impl Backups {
@@ -61,19 +69,31 @@ impl Backups {
     }
 
     fn take_position(&self, revision: Revision) -> Option<HistoryReader> {
-        self.positions.lock().remove(&revision)?.upgrade()?.lock().take()
+        let position = self.positions.lock().remove(&revision)?.upgrade()?;
+        std::mem::take(&mut *position.lock()).into_iter().find(|reader| reader.revision() == revision)
     }
 
     /// Without this, a compaction up to the newest revision would tear a gap into a continuous backup.
-    fn keep_position(&self, reader: HistoryReader) {
-        let (revision, position) = (reader.revision(), Arc::new(Mutex::new(Some(reader))));
+    fn keep_position(&self, ends: [HistoryReader; 2]) {
+        let revisions = ends.each_ref().map(HistoryReader::revision);
+        let position = Arc::new(Mutex::new(Vec::from(ends)));
         let mut known = self.positions.lock();
         known.retain(|_, position| position.strong_count() > 0);
-        known.insert(revision, Arc::downgrade(&position));
+        known.extend(revisions.map(|revision| (revision, Arc::downgrade(&position))));
         tokio::spawn(async move {
             tokio::time::sleep(POSITION_KEPT).await;
             drop(position);
         });
+    }
+
+    fn is_audit_due(&self, follower: Follower) -> bool {
+        let mut last = self.audited.lock();
+        let is_known =
+            last.as_ref().is_some_and(|(known, at)| *known == follower && at.elapsed() < AUDITED_EVERY);
+        if !is_known {
+            *last = Some((follower, Instant::now()));
+        }
+        !is_known
     }
 
     /// The time since a continuous backup last had all changes from this node.
@@ -151,7 +171,8 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<ChangePage> {
-        let mut tracked = self.track_long("backup", Kind::Access);
+        let is_due = self.node().backups.is_audit_due((self.caller().clone(), self.address()));
+        let mut tracked = self.track_long("backup", if is_due { Kind::Access } else { Kind::Read });
         let node = tracked.authorize(Access::Root)?;
         tracked.finish_with(self.read_changes(node, since, pace, timeout).await)
     }
@@ -170,6 +191,7 @@ impl Session {
         let continued = |since| backups.take_position(since).or_else(|| store.follow_after(since).ok());
         let continued = since.filter(|since| *since <= newest).and_then(continued);
         let mut reader = continued.unwrap_or_else(|| store.follow());
+        let beginning = reader.clone();
 
         let (mut page, mut bytes) = (ChangePage::at(reader.revision()), 0);
         while page.last < newest && bytes < PAGE_BYTES {
@@ -177,7 +199,7 @@ impl Session {
             bytes += page.add(reader.read(STEP).map_err(|error| error.at(since))?);
             reader.move_to(page.last);
         }
-        backups.keep_position(reader);
+        backups.keep_position([beginning, reader]);
 
         let is_complete = page.last >= newest;
         page.finish(store, is_complete.then_some(now_ms));

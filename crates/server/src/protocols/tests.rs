@@ -138,7 +138,7 @@ async fn ask(protocols: &Protocols, caller: &str, asked: &Asked) -> &'static str
     let Some((status, text)) = send(&protocols.router, caller, asked).await else { return "yes" };
     // CVE-2021-28235: a page of etcd showed the passwords of other users. Only a backup contains secrets, and
     // only root may read a backup.
-    let is_backup = asked.path.to_lowercase().ends_with("/snapshot");
+    let is_backup = asked.path.to_lowercase().trim_end_matches("/changes").ends_with("/snapshot");
     let tells = text.contains("'s secret") || text.contains("$argon2");
     assert!(is_backup || !tells, "{}: {text}", asked.path);
     let refusals =

@@ -39,6 +39,8 @@ const HIGHEST_REVISION: Revision = 1 << 62;
 pub struct BackupFile<R> {
     pub(super) reader: Reader<R>,
     has_hash: bool,
+    /// Whether the hash is known to match.
+    is_verified: bool,
     /// Changes after this revision are left out.
     pub(super) until: Option<Revision>,
     pub(super) later: Option<Later>,
@@ -69,7 +71,23 @@ impl<R: ReadAt> BackupFile<R> {
             ));
         }
         let reader = Reader::open(file)?;
-        Ok(Self { reader, has_hash, until: None, later: None, preferred_beginning: 0, root_password: None })
+        Ok(Self {
+            reader,
+            has_hash,
+            is_verified: false,
+            until: None,
+            later: None,
+            preferred_beginning: 0,
+            root_password: None,
+        })
+    }
+
+    /// Compares the hash now, instead of while the backup is read.
+    pub fn verified(self) -> io::Result<Self> {
+        if self.has_hash {
+            compare_hash(self.reader.file())?;
+        }
+        Ok(Self { is_verified: true, ..self })
     }
 
     /// Makes a restore begin at this revision, if it is above the backup's.
@@ -134,7 +152,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
-        if !self.has_hash {
+        if !self.has_hash || self.is_verified {
             return make();
         }
         let (whole, made) = workers.both("hash", || compare_hash(self.reader.file()), make)?;

@@ -49,6 +49,8 @@ const OUR_USERS: &[u8] = b"bellwether.users";
 const OUR_TIMES: &[u8] = b"bellwether.times";
 /// The item of a backup from a node that had no contact with a leader.
 const POSSIBLY_STALE: &[u8] = b"bellwether.stale";
+/// The item of a backup from a damaged directory, of whose history a part is missing.
+const PARTIAL: &[u8] = b"bellwether.partial";
 /// An item that etcd writes whenever it uses a table.
 const USED_BY_ETCD: &[u8] = b"consistent_index";
 

@@ -10,8 +10,8 @@ use prost::Message;
 
 use super::load::{BackupFile, damaged};
 use super::{
-    ChangePage, KEYS, Later, META, OUR_TIMES, OurTimes, POSSIBLY_STALE, REVISION_BYTES, RevisionTime,
-    TOMBSTONE, USED_BY_ETCD, take_revision,
+    ChangePage, KEYS, Later, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
+    RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
 use crate::row::{Row, RowId};
 use crate::table::invalid;
@@ -38,6 +38,11 @@ impl<R: ReadAt> BackupFile<R> {
     /// Whether the backup comes from a node that had no contact with a leader.
     pub fn is_possibly_stale(&self) -> io::Result<bool> {
         Ok(self.our_item(POSSIBLY_STALE)?.is_some())
+    }
+
+    /// Whether the backup was salvaged from a damaged directory, with a loss.
+    pub fn is_partial(&self) -> io::Result<bool> {
+        Ok(self.our_item(PARTIAL)?.is_some())
     }
 
     /// The times of the revisions in the file, in order. Backups of etcd and of older versions have none.

@@ -11,8 +11,8 @@ use prost::{Message, length_delimiter_len};
 
 use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
-    HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, POSSIBLY_STALE, ROLES, RevisionTime,
-    STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
+    HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
+    RevisionTime, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
 use crate::row::{RowId, RowRef};
 use crate::table::{RowsRange, View, redb_error};
@@ -28,6 +28,8 @@ pub struct BackupSource {
     pub(crate) view: Arc<View>,
     /// Whether the cluster may have had acknowledged writes that the table lacks. The backup then says so.
     pub is_possibly_stale: bool,
+    /// Whether changes are missing from the middle of the table's history. The backup then says so.
+    pub is_partial: bool,
 }
 
 /// A consistent image of the store, which is made part by part.
@@ -166,6 +168,7 @@ fn small_buckets(source: &BackupSource) -> io::Result<Vec<SmallBucket>> {
     }
     meta.insert(OUR_TIMES.to_vec(), times(view)?.encode_to_vec());
     meta.extend(source.is_possibly_stale.then(|| (POSSIBLY_STALE.to_vec(), vec![1])));
+    meta.extend(source.is_partial.then(|| (PARTIAL.to_vec(), vec![1])));
     let leases = view.all_leases()?.into_iter().map(|(id, lease)| {
         (id.to_be_bytes().to_vec(), EtcdLease::of(id, lease, view.meta.lease_clock_ms).encode_to_vec())
     });

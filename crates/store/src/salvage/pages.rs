@@ -12,6 +12,8 @@ use twox_hash::XxHash3_128;
 use crate::table::invalid;
 
 const PAGE_BYTES: u64 = 4096;
+/// The header names this and the size of a page, too, but without a checksum.
+const REGION_PAGES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 320;
 const SLOT_BYTES: usize = 128;
 const CHECKSUM_BYTES: usize = 16;
@@ -48,8 +50,6 @@ pub enum Found<'a> {
 
 pub struct Pages<'a> {
     file: &'a dyn File,
-    region_header_pages: u64,
-    region_data_pages: u64,
     /// The tree that has the roots of the others, by their names.
     catalog: Tree,
     mending_bytes: usize,
@@ -74,14 +74,7 @@ impl<'a> Pages<'a> {
         let mut header = [0; HEADER_BYTES];
         file.read_at(0, &mut header)?;
         let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
-        let mut pages = Self {
-            file,
-            region_header_pages: number(&header, 16, 4) as u64,
-            region_data_pages: number(&header, 20, 4) as u64,
-            catalog: Tree::default(),
-            mending_bytes: MENDING_BYTES,
-            mended: 0,
-        };
+        let mut pages = Self { file, catalog: Tree::default(), mending_bytes: MENDING_BYTES, mended: 0 };
 
         let end = SLOT_BYTES - CHECKSUM_BYTES;
         if !pages.mend(slot, |slot| XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)) {
@@ -131,8 +124,7 @@ impl<'a> Pages<'a> {
     fn read(&self, number: u64) -> Vec<u8> {
         const TWENTY_BITS: u64 = (1 << 20) - 1;
         let (order, region) = (number >> 59, number >> 20 & TWENTY_BITS);
-        let region_start = 1 + region * (self.region_header_pages + self.region_data_pages);
-        let page = region_start + self.region_header_pages + ((number & TWENTY_BITS >> order) << order);
+        let page = 1 + region * REGION_PAGES + ((number & TWENTY_BITS >> order) << order);
         let mut bytes = vec![0; (PAGE_BYTES << order) as usize];
         let read = self.file.read_at(page.saturating_mul(PAGE_BYTES), &mut bytes);
         if read.is_ok() { bytes } else { Vec::new() }

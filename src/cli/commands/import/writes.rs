@@ -111,15 +111,15 @@ impl Display for Tally {
     }
 }
 
-/// Whether the key is a place in the queue of a lock or an election: a name that ends with the id of a lease. Files
-/// without leases, such as older exports, show that only by our own prefixes.
-fn is_named_as_place(Entry { key, is_leased, .. }: &Entry) -> bool {
+/// Whether the key looks like a place in the queue of one of our locks or elections, whose name ends with the id of
+/// a lease. Older exports have such keys, without their leases.
+fn is_named_as_place(key: &str) -> bool {
     /// An id of 64 random bits is hardly ever shorter.
     const ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
     let Some((queue, id)) = key.rsplit_once('/') else { return false };
     let is_id =
         ID_DIGITS.contains(&id.len()) && id.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-    is_id && (*is_leased || queue.starts_with("locks/") || queue.starts_with("elections/"))
+    is_id && (queue.starts_with("locks/") || queue.starts_with("elections/"))
 }
 
 pub struct Writes<'a> {
@@ -137,7 +137,16 @@ impl Writes<'_> {
     /// Writes the keys of a file.
     pub async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
         let count = entries.len() as u64;
-        entries.retain(|entry| !is_named_as_place(entry) && (self.takes_leased || !entry.is_leased));
+        for entry in
+            entries.extract_if(.., |it| !self.takes_leased && (it.is_leased || is_named_as_place(&it.key)))
+        {
+            if !entry.is_leased {
+                let key = output::cell(&entry.key);
+                self.bar.suspend(|| {
+                    output::note(format_args!("note: {key} is named like the place of a lock or an election"))
+                });
+            }
+        }
         let ephemeral = count - entries.len() as u64;
 
         let before = self.read(entries.iter().map(|entry| entry.key.as_str())).await?;

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bellwether_client::{Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction};
+use bellwether_client::{
+    Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction, Value,
+};
 use bellwether_http::{excerpt, excerpts};
 use serde_json::{Value as Json, json};
 
@@ -119,11 +121,13 @@ impl FromBackup {
             return Ok(false);
         };
         let (stored, listed) = (old.value.as_bytes(), present.value.as_bytes());
-        let Some(key) = present.key.as_str().filter(|_| stored != listed && stored.trim_ascii() == listed)
-        else {
-            return Ok(stored == listed);
+        let Value::Json(_) = present.value else { return Ok(stored == listed) };
+
+        // A list shows JSON without the white space around it. If the key was written again, only its bytes can tell.
+        let is_alike = stored.trim_ascii() == listed;
+        let Some(key) = present.key.as_str().filter(|_| is_alike && old.revision != present.revision) else {
+            return Ok(is_alike && old.revision == present.revision);
         };
-        // A list shows JSON without the white space around it, so only a read of the bytes can tell.
         let raw = ReadOptions {
             raw: true,
             revision: self.since,

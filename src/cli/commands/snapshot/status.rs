@@ -8,19 +8,16 @@ use bellwether_node::Restored;
 use super::OPEN_IN_ETCD;
 use crate::cli::backups::changes::Check;
 use crate::cli::backups::coverage::{Coverage, Span};
-use crate::cli::backups::series::Series;
 use crate::cli::backups::{self, History};
 use crate::cli::local::etcd_data;
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 
 pub fn run(path: &Path, skips_hash: bool) -> Result<(), Failure> {
-    if !path.is_dir() {
-        return describe_file(path, skips_hash);
-    }
-    match Series::all_in(path).map_err(cannot("read", path))?.is_empty() {
-        true => etcd_data::describe(path),
-        false => describe_directory(path),
+    match path {
+        _ if !path.is_dir() => describe_file(path, skips_hash),
+        _ if path.join("member").exists() => etcd_data::describe(path),
+        _ => describe_directory(path),
     }
 }
 
@@ -29,18 +26,25 @@ fn describe_file(path: &Path, skips_hash: bool) -> Result<(), Failure> {
     let Restored { keys, revision, .. } = backup.look(&Workers::Threads).map_err(cannot("read", path))?;
     let is_open = backup.is_open_in_etcd().map_err(cannot("read", path))?;
     let is_stale = backup.is_possibly_stale().map_err(cannot("read", path))?;
+    let is_partial = backup.is_partial().map_err(cannot("read", path))?;
     // Its bar goes before anything is printed.
     drop(backup);
 
     if is_open {
         output::note(OPEN_IN_ETCD);
     }
-    let verdict = if is_stale { "possibly stale" } else { "complete" };
+    let verdict = if is_partial {
+        "partial"
+    } else if is_stale {
+        "possibly stale"
+    } else {
+        "complete"
+    };
     output::line(format_args!("{}: {keys} keys at revision {revision}, {verdict}", path.display()))
 }
 
 fn describe_directory(dir: &Path) -> Result<(), Failure> {
-    let Coverage { spans, faults, notes, .. } = Coverage::read(dir, Check::Everything)?;
+    let Coverage { spans, faults, notes, unreachable_end, .. } = Coverage::read(dir, Check::Everything)?;
     for (place, span) in spans.iter().enumerate() {
         let before = place.checked_sub(1).map(|before| &spans[before]);
         if let Some(before) = before {
@@ -58,6 +62,8 @@ fn describe_directory(dir: &Path) -> Result<(), Failure> {
         (false, _) => {
             Err(Failure::error("files are damaged or missing").hint("the states above can still be restored"))
         }
+        _ if unreachable_end.is_some() => Err(Failure::error("the newest state cannot be restored")
+            .hint("if its first full backup is on its way, try again later")),
         (true, _) => output::line(format_args!("{}: all files are sound", dir.display())),
     }
 }
@@ -71,7 +77,9 @@ fn gap(before: &Span, after: &Span) -> String {
     let what = match start.checked_sub(end) {
         _ if before.series.cluster() != after.series.cluster() => "another cluster follows".to_owned(),
         Some(2..) => format!("revisions {} to {} are missing", end + 1, start - 1),
-        Some(_) if before.series == after.series => "no revision is missing".to_owned(),
+        Some(_) if before.series == after.series => {
+            "the next full backup has the revisions, but not their times".to_owned()
+        }
         _ => "the history after it may be another one".to_owned(),
     };
     format!("gap{}: {what}", times.unwrap_or_default())

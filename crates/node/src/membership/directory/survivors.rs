@@ -236,7 +236,9 @@ impl Survivor {
 
     pub async fn backup(&self) -> io::Result<Backup> {
         self.store.flush().await?;
-        self.store.backup_source()?.backup(&self.workers)
+        let mut source = self.store.backup_source()?;
+        source.is_partial = self.has_gaps;
+        source.backup(&self.workers)
     }
 }
 

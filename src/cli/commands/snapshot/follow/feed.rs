@@ -9,8 +9,8 @@ use bellwether_node::ChangePage;
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
+use super::Failing;
 use crate::cli::Failure;
-use crate::cli::commands::snapshot::schedule::Failing;
 use crate::cli::ui::output;
 
 /// How long a node may be silent. It is short, so that a paused node costs little. It doubles while all nodes fail,

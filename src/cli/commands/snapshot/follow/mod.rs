@@ -58,7 +58,7 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
 
     endpoints::run(Call::Read, async {
         let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir)?);
-        let mut is_first = true;
+        let (mut is_first, mut failing) = (true, Failing::default());
         loop {
             let (writer, first) = Writer::begin(dir, &mut feed, known.take()).await?;
             if std::mem::take(&mut is_first) {
@@ -68,7 +68,7 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
             tokio::select! {
                 biased;
                 broken = writer.follow(&mut feed, first) => broken?,
-                failure = save_fulls(options, &client, &series, end) => return Err(failure),
+                failure = save_fulls(options, &client, &series, end, &mut failing) => return Err(failure),
             }
         }
     })
@@ -137,7 +137,7 @@ struct Writer {
     series: Series,
     end: watch::Sender<End>,
     open: Option<(Appender, Instant)>,
-    /// The users that were written last. They are not written again until they change.
+    /// The users that were written last to the open file. Each file has them first, and then when they change.
     users: Option<Users>,
 }
 
@@ -205,6 +205,7 @@ impl Writer {
     fn close(&mut self) -> Result<(), Failure> {
         let Some((open, _)) = self.open.take() else { return Ok(()) };
         let path = open.file.path();
+        self.users = None;
         open.close().map_err(cannot("close", &path))
     }
 }
@@ -236,17 +237,18 @@ async fn save_fulls(
     client: &Client,
     series: &Series,
     mut end: watch::Receiver<End>,
+    failing: &mut Failing,
 ) -> Failure {
     let interval = options.every.unwrap_or(DEFAULT_INTERVAL);
     let age = series.list().ok().and_then(|listing| listing.fulls.last()?.time.elapsed().ok());
     let mut pause = age.map_or(Duration::ZERO, |age| interval.saturating_sub(age));
-    let (mut failing, mut after_failure) = (Failing::default(), FIRST_PAUSE);
+    let mut after_failure = FIRST_PAUSE;
     loop {
         sleep(pause).await;
         let saved = save_full(options, client, series, &mut end).await;
         pause = match saved.map_err(|failure| failing.bear(failure)) {
             Ok(()) => {
-                (failing, after_failure) = (Failing::default(), FIRST_PAUSE);
+                (*failing, after_failure) = (Failing::default(), FIRST_PAUSE);
                 interval
             }
             Err(Ok(failure)) => {
