@@ -285,7 +285,8 @@ async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_c
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not() {
     let cluster = Cluster::started(1, &[PATIENT]).await;
-    cluster.wait_leader().await;
+    // The responses of the first seconds under a leader do not count.
+    cluster.wait_text(0, "/v1/facts", r#""responses":[{"#).await;
     let failed = async || {
         let facts = cluster.get(0, "/v1/facts").await.json();
         let seconds = facts["responses"].as_array().expect("a list").clone();
