@@ -252,3 +252,28 @@ async fn without_a_sound_member_nothing_changes_until_one_returns() {
     cluster.wait_equal_hashes().await;
     expect_balance(&cluster, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_keeps_its_log_for_a_member_that_it_has_repaired() {
+    let short_log = [PATIENT, NO_SCRUB, ("LOG_KEEP_ENTRIES", "30"), ("SNAPSHOT_EVERY_ENTRIES", "30")];
+    let cluster = cluster_with_balance(3, &short_log).await;
+    let leader = cluster.wait_leader().await;
+    let [damaged, _] = others(leader);
+    let write = async |count: usize| {
+        for _ in 0..count {
+            cluster.put(leader, "/key/a", "1").await.expect(200);
+        }
+    };
+    cluster.stop(damaged).await;
+    flip_balance(&cluster, damaged).await;
+    write(5).await;
+
+    // The pause stands for the time that the install of a large table takes.
+    cluster.spawn(damaged);
+    cluster.wait_told(damaged, REPAIRED).await;
+    cluster.pause(damaged);
+    write(200).await;
+    cluster.resume(damaged);
+    cluster.wait_equal_hashes().await;
+    assert!(!cluster.told(leader, "sending a snapshot"), "{}", cluster.log(leader));
+}

@@ -45,10 +45,11 @@ impl RaftServer {
             return Err(Status::failed_precondition(format!("it has not applied log entry {at_least} yet")));
         }
 
-        // A leader keeps the entries after this snapshot, as after one that it sends by itself (`purge`).
+        // A leader keeps the log for this member, as after a snapshot of its own (`purge`). Its engine does not hear of
+        // this one, and would send another unless it has all entries after the last one that the member acknowledged.
         let peer = self.consensus.peer(member);
         if let Some(peer) = &peer {
-            peer.note_snapshot(self.consensus.view().term, image.applied().last.map_or(0, |last| last.index));
+            peer.note_snapshot(self.consensus.view().term, 0);
             peer.note_heard_in_transfer();
         }
 
