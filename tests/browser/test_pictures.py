@@ -47,7 +47,7 @@ def test_partition(page, cluster):
     page.set_viewport_size(SIZE)
     page.goto(f"{cluster.url}/#lab")
     page.get_by_role("button", name=f"Isolate {cluster.leader()}").click()
-    page.get_by_role("link", name="Cluster").click()
+    page.get_by_role("link", name="Cluster", exact=True).click()
     expect(page.get_by_role("heading", level=1)).to_have_text(re.compile("not all members follow$"))
     # The picture shows an election much slower than it happens.
     page.wait_for_timeout(10_000)

@@ -12,9 +12,10 @@ use bellwether_node::session::ops::KeyValue;
 
 const MAX_DESCRIPTION_BYTES: usize = 4096;
 
-/// A contender's description of itself.
-#[derive(Default, Deserialize, JsonSchema)]
-pub struct Description {
+/// A contender's description of itself. The OpenAPI document leaves it out, because a generated client cannot call an
+/// operation without its optional body.
+#[derive(Default, Deserialize)]
+struct Description {
     host: Option<String>,
     pid: Option<u32>,
     label: Option<String>,

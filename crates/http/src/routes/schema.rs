@@ -79,12 +79,6 @@ impl Schema {
         Self { body: Some(json!({"content": {JSON: {"schema": schema}}, "required": true})), ..self }
     }
 
-    /// The request may have a JSON body of this type. Any other body is ignored, so the schema allows it.
-    pub(super) fn may_take<T: JsonSchema>(self) -> Self {
-        let schema = json!({"anyOf": [generator().subschema_for::<T>(), {}]});
-        Self { body: Some(json!({"content": {JSON: {"schema": schema}}, "required": false})), ..self }
-    }
-
     /// The body is the value of a key. Only JSON is listed, because generated clients choose the media type by the
     /// type of their argument, and fail if one may be anything.
     pub(super) fn takes_value(self, required: bool) -> Self {

@@ -23,7 +23,7 @@ use crate::handlers::keys::{
 };
 use crate::handlers::observe::scrape::Scrape;
 use crate::handlers::observe::{checks, doctor, events, health, series, status, top};
-use crate::handlers::{elections, lab, leases, lock_holder, lock_list, locks, page, token};
+use crate::handlers::{elections, lab, leases, lock_list, locks, page, token};
 use crate::openapi::{self, txn_body};
 use crate::reply::error::ApiResult;
 use crate::reply::rows::{ChangeRow, Row};
@@ -264,7 +264,7 @@ routes! { |request, body, scrape|
     AcquireLock: POST "/v1/locks/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
         long(Right::Write, "acquires a lock"),
         KEYED.forwarding(Always),
-        json::<locks::HeldReply<'_>>().may_take::<lock_holder::Description>().may_conflict().example("?ttl=2s", ""),
+        json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
         Box::pin(locks::acquire(request, body)).await;
 
     Lock: GET "/v1/locks/{name}" [TIMEOUT],
@@ -276,7 +276,7 @@ routes! { |request, body, scrape|
     RenewLock: PUT "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
         write("renews a lock"),
         HARMLESS.forwarding(Always),
-        json::<locks::HeldReply<'_>>().may_take::<lock_holder::Description>().may_conflict().example("?lease=77", ""),
+        json::<locks::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
         Box::pin(locks::renew(request, body)).await;
 
     ReleaseLock: DELETE "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
