@@ -66,14 +66,7 @@ impl ChangePage {
         let known = self.changes.len();
         self.last = self.last.max(page.upto);
         self.changes.extend(page.rows.into_iter().map(|row| match row.change {
-            Change::Put(kv) => KeyValue {
-                key: kv.key,
-                create_revision: kv.create_revision.cast_signed(),
-                mod_revision: kv.mod_revision.cast_signed(),
-                version: kv.version.cast_signed(),
-                value: kv.value,
-                lease: kv.lease,
-            },
+            Change::Put(kv) => kv.into(),
             Change::Delete { key, revision } => {
                 KeyValue { key, mod_revision: revision.cast_signed(), ..KeyValue::default() }
             }
