@@ -1,4 +1,4 @@
-//! What each client uses of a node's limits, so that no client can use them up.
+//! Each client's use of a node's limits, so that no client can use them up.
 //!
 //! A client is an IP address, because nothing else is known when it connects. A fixed quota for each would waste the
 //! node if all requests come through one proxy. So a client may instead hold [`SHARE`] times as much as is still free.

@@ -134,7 +134,7 @@ impl ConnectFault {
         !matches!(self, Self::Plaintext | Self::Refused)
     }
 
-    /// What to do about the certificate, if the cause is how it was made.
+    /// The advice for the certificate, if the cause is how it was made.
     pub fn advice(self) -> Option<&'static str> {
         match self {
             Self::WrongHost => Some(NAME_THE_HOSTS),

@@ -16,7 +16,7 @@ struct StatusLabels {
     status: u16,
 }
 
-/// What a response says about the node.
+/// The verdict on the node that a response gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// The node has done its job, even if the request was wrong.

@@ -43,7 +43,7 @@ pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
 /// Responses of one kind that have gone on for seconds, and are not over.
 struct Run {
     count: u64,
-    /// Those of all kinds since the first of them.
+    /// The responses of all kinds since the run began.
     of: u64,
 }
 

@@ -51,7 +51,7 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
         Severity::Warning => DELAYS.contains(&finding.cause),
         Severity::Note => false,
     });
-    // One finding about failed requests is enough. That which names nodes would blame victims if the cause is known.
+    // One finding about failed requests is enough. If the cause is known, naming nodes would blame its victims.
     let mut by_node = client_path::failing_nodes(cluster, UNKNOWN_CAUSE);
     by_node.iter_mut().filter(|_| has_cause).for_each(|finding| finding.nodes.clear());
     let failures =

@@ -1,4 +1,4 @@
-//! What each client holds on this node: connections, watches and leases.
+//! The connections, watches and leases that each client holds on this node.
 //!
 //! A lease has no owner in the log, so the node through which it was granted remembers the client's address.
 

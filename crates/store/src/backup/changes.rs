@@ -94,7 +94,7 @@ impl ChangePage {
 /// Calls its argument for each page, in order.
 pub type Pages = Box<dyn Fn(&mut dyn FnMut(ChangePage) -> io::Result<()>) -> io::Result<()> + Send + Sync>;
 
-/// What continues a backup.
+/// The changes and users that continue a backup.
 pub struct Later {
     /// The revision of the backup. The pages may begin earlier.
     pub after: Revision,

@@ -23,7 +23,7 @@ use super::table::{Meta, STATE_FILE, Table, Writer, invalid};
 use super::times::Moment;
 use super::types::Lease;
 
-/// What a salvage could not save.
+/// The repairs and the losses of a salvage.
 #[derive(Debug, Default)]
 pub struct Salvaged {
     /// The pages in which one flipped bit was put right. Nothing of them is lost.

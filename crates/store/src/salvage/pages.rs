@@ -84,7 +84,7 @@ impl<'a> Pages<'a> {
         Ok(pages)
     }
 
-    /// The tree with this name, which is empty if there is none.
+    /// The tree with this name. A missing tree is empty.
     pub fn tree(&mut self, name: &str) -> io::Result<Tree> {
         let mut tree = Tree::default();
         self.walk(self.catalog, &mut |found| {

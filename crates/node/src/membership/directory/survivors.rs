@@ -242,7 +242,7 @@ impl Survivor {
     }
 }
 
-/// What is left of a damaged table, unless the log gives all data anyway.
+/// The sound part of a damaged table, unless the log gives all data anyway.
 fn salvaged_table(
     disk: &Arc<dyn Disk>,
     workers: &Workers,
