@@ -4,6 +4,7 @@ Meanwhile a separate client uses every node. Whenever most of its requests to on
 """
 
 import argparse
+import base64
 import contextlib
 import itertools
 import json
@@ -234,6 +235,17 @@ def other_token_key(nodes, leader, follower, _):
     nodes.headers = {"Authorization": f"Bearer {token}"}
     nodes.login = ["--user=root", f"--password-file={nodes.path(leader, 'password')}"]
     return leader, "logins", [follower]
+
+
+@scenario()
+def revoked_role(nodes, leader, *_):
+    users = [("user/add", {"name": name, "password": name}) for name in ("root", "app")]
+    for path, body in [*users, ("user/grant", {"user": "root", "role": "root"}), ("enable", {})]:
+        assert nodes.ask(leader, "POST", f"/v3/auth/{path}", json.dumps(body))[0] == 200
+    nodes.path(leader, "password").write_text("root")
+    nodes.headers = {"Authorization": f"Basic {base64.b64encode(b'app:app').decode()}"}
+    nodes.login = ["--user=root", f"--password-file={nodes.path(leader, 'password')}"]
+    return leader, "client-errors", ANY
 
 
 @scenario()

@@ -305,3 +305,40 @@ async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not()
     let counted = || async { Some(failed().await).filter(|failed| *failed > 0).ok_or("none".to_owned()) };
     assert_eq!(eventually(PATIENCE, counted).await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_whose_requests_are_all_refused_is_a_finding() {
+    let cluster = Cluster::started(1, &[PATIENT]).await;
+    cluster.wait_leader().await;
+    for value in ["1", "2", "3"] {
+        cluster.put(0, "/key/a", value).await.expect(200);
+    }
+    cluster.post(0, "/v1/compact?revision=3", "").await.expect(200);
+    for (path, body) in [
+        ("user/add", json!({"name": "app", "password": "app"})),
+        ("user/add", json!({"name": "root", "password": "root"})),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("enable", json!({})),
+    ] {
+        cluster.post(0, &format!("/v3/auth/{path}"), &body.to_string()).await.expect(200);
+    }
+
+    let refusals = [
+        (as_user(Request::get("/key/a"), "app"), 403),
+        (Request::get("/key/a"), 401),
+        (as_user(Request::get("/key/a?revision=2"), "root"), 410),
+    ];
+    // Each finding is asked for while only its own refusals go on.
+    for (request, status) in refusals {
+        eventually(PATIENCE, || async {
+            for _ in 0..10 {
+                cluster.ask(0, request.clone()).await.expect(status);
+            }
+            let report = cluster.ask(0, as_user(Request::get("/v1/diagnosis"), "root")).await.json();
+            let evidence = report["findings"][0]["evidence"].as_str().unwrap_or_default();
+            let is_named = evidence.ends_with(&format!("came from 127.0.0.1 and got status {status}."));
+            (is_named && report["verdict"] == "degraded").then_some(()).ok_or(report["findings"].to_string())
+        })
+        .await;
+    }
+}

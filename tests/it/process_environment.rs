@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixStream};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -66,7 +66,7 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
     let cluster = Cluster::new(1, &[]);
     let mut command = serve(&cluster);
     command.arg("--audit-log-file=-").env("NOTIFY_SOCKET", &path).stdout(OwnedFd::from(stdout));
-    let _node = Node(command.stderr(std::process::Stdio::null()).spawn().expect("it starts"));
+    let _node = Node(command.stderr(Stdio::null()).spawn().expect("it starts"));
     let mut message = [0; 1024];
     while !message.starts_with(b"READY=1") {
         supervisor.recv(&mut message).expect("a notification");
@@ -78,6 +78,52 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
         BufReader::new(journal).lines().any(|line| line.expect("a record").contains(r#""operation":"put""#))
     );
     assert!(bellwether(&["healthcheck", "--url", &cluster.url(0)]).status.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refill_asks_systemd_for_more_time_and_a_stuck_start_does_not() {
+    let dir = socket_dir();
+    let path = dir.path().join("notify");
+    let supervisor = UnixDatagram::bind(&path).expect("bound");
+    supervisor.set_read_timeout(Some(PATIENCE)).expect("set");
+    let extensions_until = |end: &str| {
+        let (mut message, mut count) = ([0; 1024], 0);
+        loop {
+            let length = supervisor.recv(&mut message).expect("a notification");
+            let text = String::from_utf8_lossy(&message[..length]);
+            if text.starts_with(end) {
+                return count;
+            }
+            count +=
+                usize::from(text.starts_with("EXTEND_TIMEOUT_USEC=") && !text.contains("reading the data"));
+        }
+    };
+
+    let cluster = Cluster::started(3, &[]).await;
+    cluster.wait_leader().await;
+    cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
+    cluster.wait_equal_hashes().await;
+    (0..3).for_each(|node| cluster.kill9(node));
+    cluster.wipe(0);
+    let _node =
+        Node(serve(&cluster).env("NOTIFY_SOCKET", &path).stderr(Stdio::null()).spawn().expect("it starts"));
+    assert_eq!(extensions_until("STATUS="), 0);
+
+    (1..3).for_each(|node| cluster.spawn(node));
+    assert!(extensions_until("READY=1") > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_for_other_machines_says_that_it_advertises_loopback() {
+    for (advertised, warns) in [("", true), ("http://kv.invalid:4000", false)] {
+        let cluster = Cluster::started(1, &[("LISTEN", "0.0.0.0"), ("ADVERTISE_URL", advertised)]).await;
+        assert_eq!(
+            cluster.told(0, "tells clients that it is at http://127.0.0.1:"),
+            warns,
+            "{}",
+            cluster.log(0)
+        );
+    }
 }
 
 #[test]

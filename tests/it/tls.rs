@@ -52,6 +52,28 @@ async fn sighup_reloads_certificates_that_look_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_directory_of_a_kubernetes_secret_is_trusted_with_or_without_its_ca() {
+    let cluster = Cluster::started_with_tls(1, &[]).await;
+    cluster.wait_leader().await;
+    let (certs, strangers) = (cluster.certs(), Certs::make());
+    let is_trusted = |files: &[(&str, Vec<u8>)]| {
+        let secret = tempfile::tempdir().expect("a directory");
+        for (name, content) in files {
+            fs::write(secret.path().join(name), content).expect("written");
+        }
+        let cacert = format!("--cacert={}", secret.path().display());
+        bellwether(&["ls", "--count", &cacert, "--endpoint", &cluster.url(0)]).status.success()
+    };
+
+    let own = ("tls.crt", certs.read("node-1.crt"));
+    assert!(is_trusted(&[("ca.crt", certs.read("ca.crt"))]));
+    assert!(is_trusted(&[("ca.crt", Vec::new()), own.clone()]));
+    assert!(is_trusted(std::slice::from_ref(&own)));
+    assert!(!is_trusted(&[("tls.crt", certs.read("node-2.crt"))]), "another certificate of the same CA");
+    assert!(!is_trusted(&[("ca.crt", strangers.read("ca.crt")), own]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_an_expired_certificate_through_any_node() {
     let certs = Certs::make();
     make(&certs, "node-2", Some("ca"), |terms| {

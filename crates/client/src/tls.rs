@@ -18,7 +18,8 @@ use crate::Error;
 /// system's CAs and shows no certificate. All files are PEM. A client reads them again when they change.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
-    /// The CA of the nodes' certificates.
+    /// The CA of the nodes' certificates. A directory is that of a Kubernetes TLS Secret: the client trusts its
+    /// `ca.crt`, or without one its `tls.crt`.
     pub ca: Option<PathBuf>,
     /// This client's certificate and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,
@@ -38,7 +39,7 @@ impl Tls {
         let config =
             ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
         let config = config.map_err(|error| bad("TLS", &error))?;
-        let config = match (&self.ca, self.trusts_anybody) {
+        let config = match (&self.ca_file(), self.trusts_anybody) {
             (_, true) => config.dangerous().with_custom_certificate_verifier(AnyCertificate::of(&provider)),
             (Some(file), false) => {
                 let verifier = Verifier::new(all_in(file)?, Vec::new(), &provider);
@@ -58,10 +59,21 @@ impl Tls {
         Ok(config.with_client_cert_resolver(identity))
     }
 
+    fn ca_file(&self) -> Option<PathBuf> {
+        let path = self.ca.as_ref()?;
+        if !path.is_dir() {
+            return Some(path.clone());
+        }
+        // Issuers that do not know their root leave the file out, or empty.
+        let ca = path.join("ca.crt");
+        Some(if ca.metadata().is_ok_and(|file| file.len() > 0) { ca } else { path.join("tls.crt") })
+    }
+
     /// Changes whenever one of the files does. A pipe can be read only once, so it never does.
     pub(crate) fn stamp(&self) -> Stamp {
+        let ca = self.ca_file();
         let files =
-            self.ca.iter().chain(self.certificate.iter().flat_map(|(certificate, key)| [certificate, key]));
+            ca.iter().chain(self.certificate.iter().flat_map(|(certificate, key)| [certificate, key]));
         let stamp = |file: &PathBuf| {
             let metadata = file.metadata().ok().filter(|metadata| metadata.is_file())?;
             Some((metadata.modified().ok()?, metadata.len()))

@@ -88,6 +88,7 @@ pub struct Facts {
     /// leader was known. The status is that of the last failed one, or 0 if the client got no response.
     pub responses: Vec<Responses>,
     pub last_failed_status: u16,
+    pub last_client_error: Option<ClientError>,
     /// The time for which this node has known its present leader.
     pub leader_known_seconds: Option<u64>,
     pub most_connections: Option<ConnectionHolder>,
@@ -152,17 +153,59 @@ pub struct Facts {
     /// The reason why the audit log cannot be written now, and the records dropped since the start.
     pub audit_error: Option<String>,
     pub audit_records_lost: u64,
+    /// With `BELLWETHER_FOLLOW_STATEFUL_SET`.
+    pub stateful_set: Option<StatefulSet>,
+}
+
+/// What a pod knows about its StatefulSet.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StatefulSet {
+    pub name: String,
+    pub namespace: String,
+    /// The reason why the Kubernetes API has not told the size for ten seconds.
+    pub api_error: Option<String>,
+    /// The size that brings back the voters whose pods a scale-down has ended, if there is no quorum without them.
+    pub needed_size: Option<u32>,
+    /// Kubernetes stops this pod, which goes on until these voters are back.
+    pub stop_waits_for: Vec<String>,
+}
+
+impl StatefulSet {
+    /// A `kubectl` command in the namespace of this set.
+    pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
+        let arguments = arguments.iter().copied().chain(["--namespace", self.namespace.as_str()]);
+        arguments
+            .fold("kubectl".to_owned(), |command, word| format!("{command} {}", crate::words::quoted(word)))
+    }
+
+    pub fn scale_up_command(&self) -> Option<String> {
+        let size = self.needed_size?.to_string();
+        Some(self.kubectl(&["scale", "statefulset", &self.name, "--replicas", &size]))
+    }
 }
 
 /// The responses of one second. Health checks, and refusals that the client has asked for, do not count.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Responses {
     pub served: u64,
     /// With status 429 or 5xx, or without a response.
     pub failed: u64,
     /// Tokens and TLS handshakes that were not accepted.
     pub rejected: u64,
+    /// Requests that were wrong or not allowed. A missing key or a condition that does not hold counts as served.
+    pub client_errors: u64,
+}
+
+/// A request that was wrong or not allowed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientError {
+    /// The HTTP status, or the one that a gRPC code stands for.
+    pub status: u16,
+    /// Only the role root gets it.
+    pub address: Option<String>,
 }
 
 /// The client with the most connections.

@@ -27,8 +27,8 @@ use std::cmp::Reverse;
 use cluster::Cluster;
 pub use conflict::{Conflict, Side, SideNode};
 pub use facts::{
-    Attempt, Certificate, Client, ConnectionHolder, Episodes, Facts, Latency, Member, Probe, Refusal,
-    Responses, Survey, Unanswered,
+    Attempt, Certificate, Client, ClientError, ConnectionHolder, Episodes, Facts, Latency, Member, Probe,
+    Refusal, Responses, StatefulSet, Survey, Unanswered,
 };
 pub use report::{Cause, Finding, Report, Severity, Verdict};
 

@@ -89,4 +89,7 @@ pub enum Cause {
     DamagedDisk,
     Endpoint,
     Logins,
+    ClientErrors,
+    KubernetesApi,
+    DelayedStop,
 }

@@ -308,7 +308,7 @@ fn an_unusable_endpoint_is_a_finding_unless_its_node_has_one() {
 
 /// Each pair is the served and the failed responses of one second.
 fn responses(seconds: &[(u64, u64)]) -> Vec<Responses> {
-    seconds.iter().map(|&(served, failed)| Responses { served, failed, rejected: 0 }).collect()
+    seconds.iter().map(|&(served, failed)| Responses { served, failed, ..Responses::default() }).collect()
 }
 
 #[test]
@@ -332,10 +332,41 @@ fn failed_responses_are_a_finding_if_they_last() {
 fn rejected_tokens_degrade_the_cluster_only_if_they_are_most() {
     for (served, verdict) in [(1, Verdict::Degraded), (100, Verdict::Healthy)] {
         let mut survey = healthy(3);
-        survey.facts[2].responses = vec![Responses { served, failed: 0, rejected: 5 }; 5];
+        survey.facts[2].responses = vec![Responses { served, rejected: 5, ..Responses::default() }; 5];
         assert_eq!(found(&survey), [(Cause::Logins, "node-3".to_owned())]);
         assert_eq!(diagnose(&survey, &[]).verdict, verdict);
     }
+}
+
+#[test]
+fn client_errors_degrade_the_cluster_only_if_they_last_and_are_most() {
+    for (served, seconds, severity) in
+        [(1, 8, Some(Severity::Warning)), (100, 8, Some(Severity::Note)), (0, 4, None)]
+    {
+        let mut survey = healthy(3);
+        survey.facts[2].responses =
+            vec![Responses { served, client_errors: 5, ..Responses::default() }; seconds];
+        survey.facts[2].last_client_error = Some(crate::facts::ClientError { status: 403, address: None });
+        let first = diagnose(&survey, &[]).findings.into_iter().next();
+        assert_eq!(first.map(|it| (it.cause, it.severity)), severity.map(|it| (Cause::ClientErrors, it)));
+    }
+}
+
+#[test]
+fn a_pod_names_the_api_that_it_lacks_and_the_size_that_restores_the_quorum() {
+    let set =
+        crate::StatefulSet { name: "kv".to_owned(), namespace: "shop".to_owned(), ..Default::default() };
+    let mut survey = healthy(3);
+    survey.facts[1].stateful_set =
+        Some(crate::StatefulSet { api_error: Some("429".to_owned()), ..set.clone() });
+    assert_eq!(found(&survey), [(Cause::KubernetesApi, "node-2".to_owned())]);
+
+    survey.facts.truncate(1);
+    survey.facts[0].stateful_set = Some(crate::StatefulSet { needed_size: Some(3), ..set });
+    survey.facts[0].leader_id = None;
+    survey.facts[0].members[1..].iter_mut().for_each(|member| member.silent = true);
+    let first = diagnose(&survey, &[]).findings.remove(0);
+    assert_eq!(first.command, "kubectl scale statefulset kv --replicas 3 --namespace shop");
 }
 
 #[test]

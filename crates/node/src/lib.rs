@@ -83,6 +83,7 @@ use bellwether_wal::Log;
 pub use self::data_dir::{has_node, name_in};
 pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
+pub use self::lifecycle::scaling::VoterState;
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::directory::restore::{REVISIONS_AHEAD, found_with};
 pub use self::membership::directory::survivors::Survivor;

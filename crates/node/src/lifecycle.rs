@@ -1,6 +1,6 @@
 //! The life of a node: opened, run, drained, stopped.
 
-mod scaling;
+pub(crate) mod scaling;
 mod services;
 
 use std::io;
@@ -326,6 +326,12 @@ impl Node {
     /// The time for which the disk has left a write of this node unfinished.
     pub fn disk_stalled_for(&self) -> Duration {
         self.shared.log.stalled_for().max(self.shared.vitals.disk.stalled_for())
+    }
+
+    /// The bytes of the snapshot that arrives, and the last applied entry. One of them changes while a node catches up.
+    pub fn catch_up_progress(&self) -> (Option<u64>, Option<u64>) {
+        let Some(running) = self.shared.running.get() else { return (None, None) };
+        (running.consensus.receiving().map(|snapshot| snapshot.bytes), running.consensus.view().applied)
     }
 
     /// Returns when this member has known no leader for some election timeouts.

@@ -40,6 +40,7 @@ use bellwether_node::{Exit, Node};
 
 pub use self::check::check_host;
 pub use self::credentials::{certificate_warnings, check_files};
+pub use self::stateful_set::{RestorePlan, RestoreRecord, plan_restore};
 use self::systemd::Notifier;
 
 /// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
@@ -269,6 +270,14 @@ fn introduce(config: &Config) {
         tracing::info!("Health checks and metrics: {url}");
     }
     let address = config.listen.parse::<IpAddr>();
+    // With peers, a node learns its address from them.
+    let is_unnamed = config.advertise_url.is_none() && config.peers.is_empty() && !config.separates_clients();
+    if is_unnamed && address.as_ref().is_ok_and(IpAddr::is_unspecified) {
+        tracing::warn!(
+            "This node tells clients that it is at {}, so those on other machines fail if they follow the member list: set BELLWETHER_ADVERTISE_URL",
+            config.own_url()
+        );
+    }
     let members = config.tls.members.as_ref();
     let checks_members =
         config.cluster_secret_file.is_some() || members.is_some_and(|members| members.trusted_ca.is_some());
@@ -296,7 +305,7 @@ async fn run_once(
     let _keys = keys.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
     let spawn = |task: BoxFuture<'static, ()>| AbortOnDropHandle::new(tokio::spawn(task));
     let _notifying = spawn(notifier.clone().until_ready(node.clone()).boxed());
-    let _scaling = spawn(stateful_set::remove_silent_surplus(node.clone()).boxed());
+    let _scaling = spawn(stateful_set::follow(node.clone()).boxed());
     let mut serving = pin!(serving.map(|ended| ended.map_err(io::Error::other).flatten()));
     let mut running = pin!(node.run());
     let end = tokio::select! { biased;
@@ -313,15 +322,18 @@ async fn run_once(
     let _explaining =
         AbortOnDropHandle::new(world.threads.next_serving().spawn(explain_slow_stop(node.clone())));
     let draining = async {
+        let departure = match end {
+            End::Stopped => stateful_set::until_safe_to_stop(node).await,
+            End::StartAfresh => None,
+        };
         // A node that leaves must go on answering members, but can do nothing for clients once it is removed.
-        let leaves = matches!(end, End::Stopped) && stateful_set::is_surplus(node.config()).await;
-        if leaves {
+        if departure.is_some() {
             dismiss.cancel();
             tokio::time::sleep(LAST_REQUESTS).await;
         }
         node.drain().await;
-        if leaves {
-            stateful_set::leave(node).await;
+        if let Some(departure) = departure {
+            departure.leave(node).await;
         }
         drop(close);
         tokio::select! { biased;

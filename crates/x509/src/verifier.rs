@@ -22,8 +22,8 @@ enum Role {
     Client,
 }
 
-/// Accepts what webpki accepts. It also accepts a certificate that is a CA or has version 1, if it is trusted itself
-/// or a trusted CA has signed it directly.
+/// Accepts what webpki accepts. As Go does, it also accepts a certificate that is trusted itself, and one that is a CA
+/// or has version 1 if a trusted CA has signed it directly.
 #[derive(Debug)]
 pub struct Verifier {
     servers: Arc<WebPkiServerVerifier>,
@@ -87,14 +87,18 @@ impl Verifier {
         role: Role,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let Error::InvalidCertificate(CertificateError::Other(cause)) = &refusal else { return Err(refusal) };
+        let Error::InvalidCertificate(flaw) = &refusal else { return Err(refusal) };
         let own = parse(certificate)?;
         // Nobody has looked at the extensions of an old version, so it must have none.
         let is_plain_v1 = own.version() == X509Version::V1 && own.extensions().is_empty();
-        // webpki finds that a certificate is a CA after it has checked the critical extensions.
-        let is_only_its_kind = match cause.0.downcast_ref() {
-            Some(webpki::Error::CaUsedAsEndEntity) => true,
-            Some(webpki::Error::UnsupportedCertVersion) => is_plain_v1,
+        // webpki finds that a certificate is a CA, or has no known issuer, after it has checked the critical extensions.
+        let is_only_its_kind = match flaw {
+            CertificateError::UnknownIssuer => self.trusted.contains(certificate),
+            CertificateError::Other(cause) => match cause.0.downcast_ref() {
+                Some(webpki::Error::CaUsedAsEndEntity) => true,
+                Some(webpki::Error::UnsupportedCertVersion) => is_plain_v1,
+                _ => false,
+            },
             _ => false,
         };
         if !is_only_its_kind {

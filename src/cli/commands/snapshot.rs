@@ -21,7 +21,9 @@ use crate::cli::local::stopped;
 use crate::cli::ui::output;
 use crate::cli::ui::target::{Target, directory_of, is_writable};
 use crate::cli::{Exit, Failure, cannot};
-use bellwether_node::config::WrittenSettings;
+use bellwether_base::env::World;
+use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_server::serve::{RestorePlan, plan_restore};
 
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";
@@ -104,6 +106,11 @@ struct RestoreFile {
 
     #[command(flatten)]
     at: AtArgs,
+
+    /// In the init container of a StatefulSet: restore only if the set is new, and record that in this directory.
+    /// Otherwise succeed without a change
+    #[arg(long, value_name = "DIR")]
+    once: Option<PathBuf>,
 
     #[command(flatten)]
     check: Check,
@@ -225,8 +232,23 @@ async fn note_if_open_in_etcd(access: &Access, client: &Client) {
 impl RestoreFile {
     fn run(self) -> Result<(), Failure> {
         let config = self.new.config()?;
+        let record = match self.once.as_deref().map(|records| plan_once(&config, records)).transpose()? {
+            Some(RestorePlan::Skip(why)) => return output::done(format_args!("Nothing is restored: {why}")),
+            Some(RestorePlan::Restore(record)) => Some(record),
+            None => None,
+        };
+
         let path = self.file.or(self.from).expect("one of both is required");
         let backup = backups::open(&path, self.at.at, History::Short, self.check.skip_hash_check)?;
-        endpoints::run(Call::Write, self.new.found(&config, self.new.prepare(backup.file)?))
+        endpoints::run(Call::Write, self.new.found(&config, self.new.prepare(backup.file)?))?;
+        record.map_or(Ok(()), |record| record.save()).map_err(|error| Failure::error(format!("{error:#}")))
     }
+}
+
+fn plan_once(config: &Config, records: &Path) -> Result<RestorePlan, Failure> {
+    endpoints::run(Call::Read, async {
+        let world = World::real(&config.data_dir, Some(0)).map_err(cannot("open", &config.data_dir))?;
+        let plan = plan_restore(config, world.disk.as_ref(), records).await;
+        plan.map_err(|error| Failure::error(format!("{error:#}")))
+    })
 }

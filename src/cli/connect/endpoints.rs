@@ -63,7 +63,7 @@ pub struct Identity {
     #[arg(long, env = "BELLWETHER_PASSWORD_FILE", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub password_file: Option<PathBuf>,
 
-    /// The CA certificates to trust, in PEM [default: those of the system]
+    /// The CA certificates to trust, in PEM, or the directory of a Kubernetes TLS Secret [default: those of the system]
     #[arg(long, env = "BELLWETHER_CACERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub cacert: Option<PathBuf>,
 

@@ -1,7 +1,9 @@
 //! Counts the responses to clients where they leave the node, so that no layer can refuse a request unnoticed.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -19,11 +21,19 @@ struct StatusLabels {
 /// The verdict on the node that a response gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
-    /// The node has done its job, even if the request was wrong.
+    /// The node has done its job, even if a key was missing or a condition did not hold.
     Served,
     Failed,
     /// A token or a TLS handshake was rejected, which may be the fault of either side.
     Rejected,
+    /// The request was wrong or not allowed, so only a change of the client or of its permissions helps.
+    ClientError(IpAddr),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientError {
+    pub status: u16,
+    pub client: IpAddr,
 }
 
 /// The counts of each [`Service`] since the start.
@@ -32,21 +42,35 @@ pub struct Tally {
     pub served: u64,
     pub failed: u64,
     pub rejected: u64,
+    pub client_errors: u64,
 }
 
 pub struct Responses {
     by_status: Family<StatusLabels, Counter>,
     /// The counter of most responses, which then need no lookup.
     ok: Counter,
-    by_service: [AtomicU64; 3],
+    served: AtomicU64,
+    failed: AtomicU64,
+    rejected: AtomicU64,
+    client_errors: AtomicU64,
     last_failed_status: AtomicU16,
+    last_client_error: Mutex<Option<ClientError>>,
 }
 
 impl Default for Responses {
     fn default() -> Self {
         let by_status = Family::<StatusLabels, Counter>::default();
         let ok = by_status.get_or_create_owned(&StatusLabels { status: OK });
-        Self { by_status, ok, by_service: Default::default(), last_failed_status: AtomicU16::default() }
+        Self {
+            by_status,
+            ok,
+            served: AtomicU64::default(),
+            failed: AtomicU64::default(),
+            rejected: AtomicU64::default(),
+            client_errors: AtomicU64::default(),
+            last_failed_status: AtomicU16::default(),
+            last_client_error: Mutex::default(),
+        }
     }
 }
 
@@ -57,22 +81,36 @@ impl Responses {
             OK => self.ok.inc(),
             _ => self.by_status.get_or_create(&StatusLabels { status }).inc(),
         };
-        if service == Some(Service::Failed) {
-            self.last_failed_status.store(status, Ordering::Relaxed);
-        }
-        if let Some(service) = service {
-            self.by_service[service as usize].fetch_add(1, Ordering::Relaxed);
-        }
+
+        let counter = match service {
+            None => return,
+            Some(Service::Served) => &self.served,
+            Some(Service::Rejected) => &self.rejected,
+            Some(Service::Failed) => {
+                self.last_failed_status.store(status, Ordering::Relaxed);
+                &self.failed
+            }
+            Some(Service::ClientError(client)) => {
+                *self.last_client_error.lock() = Some(ClientError { status, client });
+                &self.client_errors
+            }
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn tally(&self) -> Tally {
-        let [served, failed, rejected] =
-            self.by_service.each_ref().map(|count| count.load(Ordering::Relaxed));
-        Tally { served, failed, rejected }
+        let [served, failed, rejected, client_errors] =
+            [&self.served, &self.failed, &self.rejected, &self.client_errors]
+                .map(|count| count.load(Ordering::Relaxed));
+        Tally { served, failed, rejected, client_errors }
     }
 
     pub fn last_failed_status(&self) -> u16 {
         self.last_failed_status.load(Ordering::Relaxed)
+    }
+
+    pub fn last_client_error(&self) -> Option<ClientError> {
+        *self.last_client_error.lock()
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {

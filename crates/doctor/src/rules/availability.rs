@@ -2,7 +2,7 @@
 
 use bellwether_base::advice::RECOVER;
 
-use super::is_explained;
+use super::{is_explained, stateful_set};
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Member};
 use crate::report::{Cause, Finding, Severity};
@@ -40,6 +40,8 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
             "An election takes about a second. If this lasts, check that the members can reach each other.",
         ),
     };
+    let (advice, command) =
+        stateful_set::scale_up(cluster).unwrap_or_else(|| (advice, cluster.command("status --watch")));
     Some(Finding {
         severity: Severity::Serious,
         cause: Cause::NoQuorum,
@@ -47,7 +49,7 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
         title: "The cluster has no quorum, so writes fail.".to_owned(),
         evidence: format!("A write needs {majority} of {voters} voters, but {state}."),
         advice: advice.to_owned(),
-        command: cluster.command("status --watch"),
+        command,
     })
 }
 

@@ -11,6 +11,8 @@ const WARNING_SHARE: f64 = 0.8;
 const LASTING_SECONDS: usize = 3;
 /// Failures are over if so many seconds have had none, although they have had other responses.
 const CALM_SECONDS: usize = 3;
+/// Errors in so many of the last ten seconds come from a program, and not from a person who mistypes.
+const CLIENT_ERROR_SECONDS: usize = 6;
 
 pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
@@ -45,6 +47,8 @@ struct Run {
     count: u64,
     /// The responses of all kinds since the run began.
     of: u64,
+    /// The seconds that have had such a response.
+    seconds: usize,
 }
 
 impl Run {
@@ -62,8 +66,14 @@ impl Run {
         let is_ongoing = seconds.iter().rev().take(CALM_SECONDS).any(|second| kind(second) > 0);
         // A client that waits for each timeout has few failures, but no success either.
         let is_total = affected > 1 && sum(|second| second.served) == 0;
-        let of = sum(|second| second.served.saturating_add(second.failed).saturating_add(second.rejected));
-        (is_total || affected >= LASTING_SECONDS && is_ongoing).then(|| Self { count: sum(kind), of })
+        let of = sum(|it| {
+            [it.served, it.failed, it.rejected, it.client_errors].into_iter().fold(0, u64::saturating_add)
+        });
+        (is_total || affected >= LASTING_SECONDS && is_ongoing).then(|| Self {
+            count: sum(kind),
+            of,
+            seconds: affected,
+        })
     }
 
     fn is_most(&self) -> bool {
@@ -79,7 +89,7 @@ pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
     let is_serious = runs.iter().map(|(_, run)| run.is_most()).max()?;
     runs.retain(|(_, run)| run.is_most() == is_serious);
 
-    let evidence = runs.iter().map(|(facts, Run { count, of })| {
+    let evidence = runs.iter().map(|(facts, Run { count, of, .. })| {
         let how = match facts.last_failed_status {
             0 => "without a response".to_owned(),
             status => format!("with status {status}"),
@@ -134,6 +144,45 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
                 "If the other members accept these clients, compare the clock, BELLWETHER_AUTH_TOKEN and the \
                  certificates of {node} with theirs. Otherwise, find the client that needs new credentials."
             ),
+            command: cluster.command("top"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+/// The node works, but an application whose password, role or revision is no longer valid does not.
+pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let run = Run::find(facts, |second| second.client_errors)?;
+        let (node, last) = (&facts.node_id, facts.last_client_error.as_ref()?);
+        if run.seconds < CLIENT_ERROR_SECONDS {
+            return None;
+        }
+
+        let client =
+            last.address.as_ref().map(|address| format!(" came from {address} and")).unwrap_or_default();
+        let advice = match last.status {
+            401 => "Give that client a user and its present password.",
+            403 => {
+                "Compare the keys that this client uses with the roles of its user (`bellwether user get`)."
+            }
+            410 => "That client asks for a revision that is compacted. It must read the present state again.",
+            _ => "That client's log has the error. After a restore or a change of passwords, restart it.",
+        };
+        Some(Finding {
+            // One broken client must not make a busy cluster look degraded.
+            severity: if run.is_most() { Severity::Warning } else { Severity::Note },
+            cause: Cause::ClientErrors,
+            nodes: vec![node.clone()],
+            title: format!(
+                "{} requests to {node} are wrong or not allowed.",
+                if run.is_most() { "Most" } else { "Some" }
+            ),
+            evidence: format!(
+                "It has refused {} of the last {}. The last one{client} got status {}.",
+                run.count, run.of, last.status
+            ),
+            advice: advice.to_owned(),
             command: cluster.command("top"),
         })
     };

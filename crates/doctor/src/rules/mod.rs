@@ -12,6 +12,7 @@ mod maintenance;
 mod network;
 pub mod process;
 mod restarts;
+mod stateful_set;
 mod symptoms;
 mod transfer;
 
@@ -51,6 +52,8 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(clock::wrong(cluster));
     findings.extend(maintenance::settings(cluster));
     findings.extend(maintenance::ignored_variables(cluster));
+    findings.extend(stateful_set::api_fails(cluster));
+    findings.extend(stateful_set::delayed_stops(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));
     findings.extend(maintenance::continuous_backup(cluster));
@@ -60,6 +63,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(availability::not_ready(cluster, &findings));
     findings.extend(availability::not_examined(cluster, &findings));
     findings.extend(client_path::rejected_logins(cluster, &findings));
+    findings.extend(client_path::client_errors(cluster));
     findings.extend(client_path::endpoints(cluster, &findings));
 
     symptoms::add(cluster, &mut findings);

@@ -13,7 +13,7 @@ pub struct Pod {
 }
 
 impl Pod {
-    pub(super) fn of(name: &str, advertise_url: Option<&str>) -> Result<Self, String> {
+    pub fn of(name: &str, advertise_url: Option<&str>) -> Result<Self, String> {
         let numbered = name.rsplit_once('-').and_then(|(set, number)| Some((set, number.parse().ok()?)));
         let (set, ordinal) =
             numbered.ok_or_else(|| format!("set NODE_ID to the pod's name, such as kv-0, not {name}"))?;
@@ -37,9 +37,12 @@ impl Pod {
     /// Whether the member is a pod of this set for which a set of this size has no place. A size of 0 only stops the
     /// cluster, which keeps its members for the next start.
     pub fn is_surplus(&self, member: &str, size: u32) -> bool {
-        let ordinal =
-            member.strip_prefix(&self.set).and_then(|rest| rest.strip_prefix('-')?.parse::<u32>().ok());
-        size > 0 && ordinal.is_some_and(|ordinal| ordinal >= size)
+        size > 0 && self.ordinal_of(member).is_some_and(|ordinal| ordinal >= size)
+    }
+
+    /// `None` if the member is no pod of this set.
+    pub fn ordinal_of(&self, member: &str) -> Option<u32> {
+        member.strip_prefix(&self.set)?.strip_prefix('-')?.parse().ok()
     }
 }
 

@@ -6,15 +6,25 @@ use std::time::Duration;
 use crate::Node;
 use crate::membership::directory::departure;
 use crate::membership::directory::identity::{Identity, Membership};
+use crate::session::is_silent;
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::peer::Unfit;
 use bellwether_base::proto::peer::change_members_request::Change;
 use bellwether_base::types::{MemberId, MemberName, Role};
+use bellwether_doctor::StatefulSet;
+use bellwether_raft::view::MemberView;
 
 /// A removal needs two commits, and perhaps a leader transfer.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 const REMOVAL_ROUND_TRIPS: u32 = 8;
+
+/// A voter, as this node sees it.
+#[derive(Clone, Debug)]
+pub struct VoterState {
+    pub name: String,
+    pub is_up: bool,
+}
 
 impl Node {
     /// Whether the directory has the data of a member, which needs no peers to start.
@@ -44,6 +54,23 @@ impl Node {
         // A new leader has had no answer from anybody yet, but its pings have.
         let silent = others.filter(|member| !member.answered_within(time) && member.round_trip.is_none());
         silent.map(|member| (member.id, member.name)).collect()
+    }
+
+    /// All voters, including this node if it is one. There are none before it has a cluster.
+    pub fn voter_states(&self) -> Vec<VoterState> {
+        let Some(running) = self.shared.running.get() else { return Vec::new() };
+        let consensus = &running.consensus;
+        let view = consensus.view();
+        let state = |voter: &MemberView| VoterState {
+            name: voter.name.to_string(),
+            is_up: voter.id == consensus.me() || !is_silent(voter, view.role, consensus.timing().lease()),
+        };
+        view.voters().map(state).collect()
+    }
+
+    /// Changes what this node reports about its StatefulSet.
+    pub fn update_stateful_set(&self, change: impl FnOnce(&mut StatefulSet)) {
+        change(self.shared.vitals.stateful_set.lock().get_or_insert_default());
     }
 
     /// Has the leader remove a member, unless that would cost the quorum.

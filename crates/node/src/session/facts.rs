@@ -12,7 +12,7 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::env::{process, secret};
 use bellwether_base::error::Result;
 use bellwether_base::types::{MemberId, Role};
-use bellwether_doctor::{Certificate, Client, ConnectionHolder, Facts, Member, Refusal};
+use bellwether_doctor::{Certificate, Client, ClientError, ConnectionHolder, Facts, Member, Refusal};
 use bellwether_raft::election::Condition;
 use bellwether_raft::view::{MemberView, View};
 use bellwether_store::Access;
@@ -127,6 +127,7 @@ impl Session {
             slow_requests: vitals.outcomes.slow.summary(),
             responses: recent.responses(leader_known_for.unwrap_or_default().saturating_sub(FAILOVER)),
             last_failed_status: node.metrics.responses.last_failed_status(),
+            last_client_error: self.last_client_error(),
             leader_known_seconds: leader_known_for.map(|time| time.as_secs()),
             connections: node.metrics.clients.used(Resource::Connections) as u64,
             most_connections: self.most_connections(),
@@ -171,10 +172,20 @@ impl Session {
                 .time_ms()
                 .map(|then| node.world.clock.now_ms().saturating_sub(then) / 1000),
             backup_lag_seconds: node.backups.lag().map(|lag| lag.as_secs()),
+            stateful_set: vitals.stateful_set.lock().clone(),
             audit_error: node.requests.audit_error(),
             audit_records_lost: node.requests.lost_records(),
             ..Facts::default()
         }
+    }
+
+    /// Only `root` learns the client's address.
+    fn last_client_error(&self) -> Option<ClientError> {
+        let error = self.node().metrics.responses.last_client_error()?;
+        Some(ClientError {
+            status: error.status,
+            address: self.may(Access::Root).then(|| error.client.to_string()),
+        })
     }
 
     /// Only `root` learns the client's address.
@@ -276,7 +287,7 @@ impl Session {
 }
 
 /// A leader judges by its heartbeats. Other nodes send only pings, and a failed call may be from long ago.
-fn is_silent(member: &MemberView, role: Role, election_timeout: Duration) -> bool {
+pub(crate) fn is_silent(member: &MemberView, role: Role, election_timeout: Duration) -> bool {
     let is_lost = member.round_trip.is_none() && member.unreachable;
     let misses_heartbeats = match member.answered_ago {
         Some(ago) => ago >= MIN_SILENCE.max(election_timeout * 2),

@@ -53,6 +53,7 @@ use bellwether_base::types::Revision;
 
 pub use self::auth::{Caller, Session};
 pub use self::backups::{BackupParts, Backups, Rest};
+pub(crate) use self::facts::is_silent;
 pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;

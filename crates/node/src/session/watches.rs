@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use http::StatusCode;
+
 use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
 use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
@@ -77,17 +79,15 @@ impl Watches {
         session: &Session,
         spec: WatchSpec,
     ) -> Result<Result<CreatedWatch, RefusedWatch>> {
-        let at = allowed_at(session, &spec.subject.range)?;
+        let at = allowed_at(session, &spec.subject.range);
+        let at = at.inspect_err(|_| note_client_error(session, StatusCode::FORBIDDEN))?;
         self.session = session.clone();
         let created = self.create_within_share(spec, at);
         if let Err(why) = &created
             && !matches!(why, RefusedWatch::NoKeys | RefusedWatch::DuplicateId)
         {
             // The stream has had its status long ago, so the transport does not see this refusal.
-            session
-                .metrics()
-                .responses
-                .note(http::StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(Service::Failed));
+            session.metrics().responses.note(StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(Service::Failed));
             tracing::warn!("Refusing a watch: {why}. `bellwether top` shows who has them");
         }
         Ok(created)
@@ -135,6 +135,7 @@ impl Watches {
         let delivery = self.stream.next().await?;
         if let Delivery::Compacted { id, .. } = &delivery {
             self.judged.remove(id);
+            note_client_error(&self.session, StatusCode::GONE);
         }
         if let Delivery::Events { id, .. } = &delivery
             && let Err(why) = self.authorize_again(*id)
@@ -159,6 +160,11 @@ impl Watches {
         }
         Ok(())
     }
+}
+
+/// Counts an error that is sent within a stream, where the transport does not see it.
+fn note_client_error(session: &Session, status: StatusCode) {
+    session.metrics().responses.note(status.as_u16(), session.address().map(Service::ClientError));
 }
 
 /// Returns a session of the same user with a login that no change makes invalid. As in etcd, a user's

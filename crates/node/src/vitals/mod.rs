@@ -33,6 +33,7 @@ use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::{Workers, World, process};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{MemberId, Term};
+use bellwether_doctor::StatefulSet;
 use bellwether_raft::Consensus;
 
 use self::episodes::EpisodeLog;
@@ -61,6 +62,7 @@ pub struct Vitals {
     pub fsync_stalls: EpisodeLog,
     pub pauses: EpisodeLog,
     pub disk: Arc<FencedDisk>,
+    pub stateful_set: Mutex<Option<StatefulSet>>,
     /// For each member, the number of its last known start, and the times of those that this node has seen.
     starts: Mutex<BTreeMap<MemberId, (u64, EpisodeLog)>>,
     /// The time since which this node has known its present leader.
@@ -83,6 +85,7 @@ impl Vitals {
             fsync_stalls: EpisodeLog::default(),
             pauses: EpisodeLog::default(),
             disk,
+            stateful_set: Mutex::default(),
             starts: Mutex::default(),
             leader_since: Mutex::default(),
             was_repaired: AtomicBool::new(false),

@@ -166,6 +166,7 @@ impl Recent {
             served: pair[1].served - pair[0].served,
             failed: pair[1].failed - pair[0].failed,
             rejected: pair[1].rejected - pair[0].rejected,
+            client_errors: pair[1].client_errors - pair[0].client_errors,
         });
         seconds.collect()
     }

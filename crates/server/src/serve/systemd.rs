@@ -50,6 +50,7 @@ impl Notifier {
     /// Shows the reason for the wait in `systemctl status`, until the node is ready. A learner counts, too.
     pub async fn until_ready(self, node: Node) {
         let (session, mut told) = (node.session(Caller::Anybody), None);
+        let mut progress = node.catch_up_progress();
         while self.0.is_some() {
             match session.not_ready_as_replica() {
                 None if self.send("READY=1\nSTATUS=") => return,
@@ -58,6 +59,14 @@ impl Notifier {
                     told = Some(why);
                 }
                 _ => {}
+            }
+
+            // A refill may take hours, and would begin anew after each timeout. A node that is stuck still times out.
+            let now = node.catch_up_progress();
+            if std::mem::replace(&mut progress, now) != now
+                || node.metrics().counts.snapshots_installing.get() > 0
+            {
+                self.send(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
             }
             tokio::time::sleep(LOOK).await;
         }

@@ -281,8 +281,9 @@ impl<A: Application> Requests<A> {
         let guard = self.activity.begin(kind);
         let Server { app, metrics, .. } = &*self.server;
         let is_member = self.greeting == Greeting::Member;
-        let unanswered =
-            (!is_member).then(|| Unanswered::new(metrics.clone(), &request, self.purpose(&request, kind)));
+        let unanswered = (!is_member).then(|| {
+            Unanswered::new(metrics.clone(), self.remote.address.ip(), &request, self.purpose(&request, kind))
+        });
 
         // The future is on the heap, because its state is large and would be moved several times.
         let (answer, share) = match self.admit(&request, kind) {
@@ -304,6 +305,8 @@ impl<A: Application> Requests<A> {
         let app = &self.server.app;
         if app.is_for_operators(request.uri().path()) {
             Purpose::Check
+        } else if kind == Kind::Endless {
+            Purpose::Stream
         } else if kind != Kind::Request || request.uri().query().is_some_and(|query| app.may_wait(query)) {
             Purpose::Wait
         } else {

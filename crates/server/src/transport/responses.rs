@@ -2,8 +2,10 @@
 //!
 //! The rule knows no causes, so it also covers faults that nobody has foreseen: a status of 429 or 5xx, or no response
 //! within a second, is a failure unless the client has asked for it. For example, a follower's 503 for a write that it
-//! must not forward is marked [`ByDesign`], but the same status because of a limit is not.
+//! must not forward is marked [`ByDesign`], but the same status because of a limit is not. Any other error is the
+//! client's, unless it is an answer, such as that a key is missing.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 pub struct Unanswered {
     /// `None` once the request is counted.
     metrics: Option<Arc<Metrics>>,
+    client: IpAddr,
     began: Instant,
     has_token: bool,
     purpose: Purpose,
@@ -35,14 +38,16 @@ pub enum Purpose {
     Work,
     /// The request may wait for as long as the client likes.
     Wait,
+    /// The status only opens the stream, and says nothing about the calls within it.
+    Stream,
     /// A health check reports on the node by its status, and is not work that the node has failed to do.
     Check,
 }
 
 impl Unanswered {
-    pub fn new<B>(metrics: Arc<Metrics>, request: &Request<B>, purpose: Purpose) -> Self {
+    pub fn new<B>(metrics: Arc<Metrics>, client: IpAddr, request: &Request<B>, purpose: Purpose) -> Self {
         let has_token = Head { headers: request.headers(), remote: None }.token().is_some();
-        Self { metrics: Some(metrics), began: Instant::now(), has_token, purpose }
+        Self { metrics: Some(metrics), client, began: Instant::now(), has_token, purpose }
     }
 
     pub fn answer<B>(mut self, response: &Response<B>) {
@@ -51,19 +56,21 @@ impl Unanswered {
         let service = match status {
             _ if self.purpose == Purpose::Check => None,
             // Any client can send no credentials or a wrong password, but a token was valid once.
-            StatusCode::UNAUTHORIZED => self.has_token.then_some(Service::Rejected),
+            StatusCode::UNAUTHORIZED if self.has_token => Some(Service::Rejected),
             StatusCode::NOT_IMPLEMENTED => None,
+            StatusCode::OK if self.purpose == Purpose::Stream => None,
             // A bad request is refused at once. This late, its body has not arrived, as behind a stuck proxy.
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT if code.is_none() => {
-                self.failure_after(ABANDONED_AFTER).or(Some(Service::Served))
+                self.failure_after(ABANDONED_AFTER).or(Some(Service::ClientError(self.client)))
             }
-            _ if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS => {
-                Some(Service::Served)
+            _ if is_answer(status, code) => Some(Service::Served),
+            _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+                Some(Service::ClientError(self.client))
             }
             _ if response.extensions().get::<ByDesign>().is_some() => None,
             // This deadline is the client's own.
             _ if code == Some(Code::DeadlineExceeded) => self.failure_after(FAIR_TIMEOUT),
-            StatusCode::GATEWAY_TIMEOUT if self.purpose == Purpose::Wait => None,
+            StatusCode::GATEWAY_TIMEOUT if self.purpose != Purpose::Work => None,
             _ => Some(Service::Failed),
         };
         self.count(status.as_u16(), service);
@@ -84,6 +91,21 @@ impl Drop for Unanswered {
     fn drop(&mut self) {
         if self.metrics.is_some() {
             self.count(NO_RESPONSE, self.failure_after(ABANDONED_AFTER));
+        }
+    }
+}
+
+/// Whether a correct client gets this response in its normal work.
+fn is_answer(status: StatusCode, code: Option<Code>) -> bool {
+    match code {
+        Some(Code::InvalidArgument | Code::OutOfRange) => false,
+        Some(_) => matches!(status, StatusCode::OK | StatusCode::BAD_REQUEST),
+        None => {
+            status < StatusCode::BAD_REQUEST
+                || matches!(
+                    status,
+                    StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED
+                )
         }
     }
 }

@@ -1,0 +1,58 @@
+//! Faults between the members and the StatefulSet whose size they follow.
+
+use crate::cluster::Cluster;
+use crate::facts::Facts;
+use crate::report::{Cause, Finding, Severity};
+use crate::words;
+
+/// The advice and the command for a quorum that a scale-down has cost.
+pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
+    let command = cluster.nodes.iter().find_map(|facts| facts.stateful_set.as_ref()?.scale_up_command())?;
+    let advice = "A scale-down has ended pods that are still voters. Scale the StatefulSet up again, also in its \
+                  values, and scale it down when all pods are ready.";
+    Some((advice, command))
+}
+
+pub fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
+    let failing = cluster.nodes.iter().filter_map(|facts| {
+        let set = facts.stateful_set.as_ref()?;
+        Some((facts.node_id.clone(), set, set.api_error.as_ref()?))
+    });
+    let (_, set, error) = failing.clone().next()?;
+    let nodes: Vec<String> = failing.map(|(node, ..)| node).collect();
+    Some(Finding {
+        severity: Severity::Warning,
+        cause: Cause::KubernetesApi,
+        title: format!("{} cannot use the Kubernetes API.", words::list(&nodes)),
+        evidence: format!("{} reports: {error}.", nodes[0]),
+        nodes,
+        advice: "Check the pods' Role, and any NetworkPolicy for their egress. Until then, do not scale the \
+                 StatefulSet: no pod can join or leave the cluster."
+            .to_owned(),
+        command: set.kubectl(&["get", "role,rolebinding,networkpolicy"]),
+    })
+}
+
+pub fn delayed_stops(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let set = facts.stateful_set.as_ref()?;
+        let first = set.stop_waits_for.first()?;
+        let node = &facts.node_id;
+        Some(Finding {
+            severity: Severity::Warning,
+            cause: Cause::DelayedStop,
+            nodes: vec![node.clone()],
+            title: format!("{node} delays its stop, because the quorum needs it."),
+            evidence: format!(
+                "It waits for {}, at most until its grace period is over.",
+                words::list(&set.stop_waits_for)
+            ),
+            advice: format!(
+                "Find out why {first} is down. If an update is meant to repair it, delete its pod, which then \
+                 gets the update first."
+            ),
+            command: set.kubectl(&["describe", "pod", first]),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
