@@ -8,10 +8,12 @@
 //!   cluster to questions about its data ([`data`]). `released/make` creates both with the program of that
 //!   version.
 //!
-//! `bf4510d7.refused-copy.tar.gz` has a directory that its cluster has refused as an older copy.
+//! `bf4510d7.refused-copy.tar.gz` has a directory that its cluster has refused as an older copy. `COMMIT.backup.db.zst`
+//! is a backup that the version has saved, and `COMMIT.backup.json` has the keys of its cluster ([`backups`]).
 //!
 //! A later version never changes these files. For a new release, add its commit to [`COMMITS`], and its files.
 
+mod backups;
 pub mod data;
 mod paths;
 mod surface;

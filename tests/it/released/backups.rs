@@ -1,0 +1,44 @@
+//! The backups of released versions: the present program reads each key and each old version without a server.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::Value;
+
+use super::{path, read};
+use crate::support::{bellwether, done};
+
+/// The first version could not save a backup.
+const COMMITS: [&str; 4] = ["5cafb0b", "c134f28", "d3958dc", "bf4510d7"];
+/// The keys `bulk/N`, which are too large for the recorded replies.
+const BULK_KEYS: usize = 4;
+
+fn decoded(field: &Value) -> Vec<u8> {
+    BASE64_STANDARD.decode(field.as_str().unwrap_or_default()).expect("base64")
+}
+
+#[test]
+fn backups_of_released_versions_can_be_read() {
+    for commit in COMMITS {
+        let file = path(&format!("{commit}.backup.db.zst")).display().to_string();
+        assert!(done(&["snapshot", "status", &file]).contains("complete"), "{commit}");
+
+        for range in read::<Vec<Value>>(&format!("{commit}.backup.json")) {
+            let revision = range["body"]["revision"].as_str().expect("a revision");
+            let at = ["--from", &file, "--at", revision];
+            let at = if revision == "0" { &at[..2] } else { &at[..] };
+            let keys = range["reply"]["kvs"].as_array().expect("keys");
+
+            let count = done(&[&["ls", "--all", "--count"], at].concat());
+            assert_eq!(count.trim(), (keys.len() + BULK_KEYS).to_string(), "{commit} at {revision}");
+            for entry in keys {
+                let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };
+                let found = bellwether(&[&["get", &key, "--raw"], at].concat());
+                assert_eq!(
+                    found.stdout,
+                    decoded(&entry["value"]),
+                    "{commit}: {key} at {revision}: {found:?}"
+                );
+            }
+        }
+    }
+}
