@@ -24,7 +24,7 @@ RUN touch src/main.rs src/lib.rs crates/*/src/lib.rs \
 
 FROM debian:bookworm-slim AS program
 RUN useradd --uid 10001 --no-create-home bellwether \
-    && install --directory --owner=bellwether --mode=0750 /data /secret
+    && install --directory --owner=bellwether --group=root --mode=0770 /data /secret
 COPY --from=builder /out/bin/bellwether /usr/local/bin/bellwether
 # Under this name, the program takes the flags of etcd.
 RUN ln -s bellwether /usr/local/bin/etcd
@@ -37,7 +37,8 @@ EXPOSE 2379 2380
 CMD ["etcd"]
 
 FROM program
-USER bellwether
+# A number, because Kubernetes cannot tell whether a name is root. OpenShift's random users are in the group root.
+USER 10001
 # Other containers must reach it. /secret is for what members know each other by.
 ENV BELLWETHER_DEFAULT_DATA_DIR=/data BELLWETHER_DEFAULT_LISTEN=:: PORT=4000
 VOLUME /data

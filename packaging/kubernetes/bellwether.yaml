@@ -13,20 +13,37 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: bellwether
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 spec:
   maxUnavailable: 1
-  selector: {matchLabels: {app: bellwether}}
+  selector:
+    matchLabels: {app: bellwether}
+    matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: Exists}]
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: bellwether
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 ---
 # A node reads the size of its own StatefulSet, to know which members there should be.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: bellwether
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
@@ -36,6 +53,11 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: bellwether
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bellwether}
 subjects: [{kind: ServiceAccount, name: bellwether}]
 ---
@@ -43,28 +65,45 @@ apiVersion: v1
 kind: Service
 metadata:
   name: bellwether
-  labels: {app: bellwether}
+  labels:
+    app: bellwether
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 spec:
-  selector: {app: bellwether}
+  selector:
+    app: bellwether
+  # A named port leads to no other pod that has the same label.
   ports:
-    - {name: client, port: 4000}
+    - {name: client, port: 4000, targetPort: client}
 ---
 # The names by which members find each other, also before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: bellwether-members
-  labels: {app: bellwether}
+  labels:
+    app: bellwether
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: bellwether}
-  ports: [{name: member, port: 4000}, {name: metrics, port: 4001}]
+  ports: [{name: member, port: 4000, targetPort: client}, {name: metrics, port: 4001, targetPort: health}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: bellwether
+  labels:
+    app.kubernetes.io/component: server
+    app.kubernetes.io/instance: bellwether
+    app.kubernetes.io/name: bellwether
+    app.kubernetes.io/version: 0.4.0
 spec:
   serviceName: bellwether-members
   replicas: 3
@@ -73,37 +112,46 @@ spec:
   selector: {matchLabels: {app: bellwether}}
   template:
     metadata:
-      labels: {app: bellwether}
+      labels:
+        app: bellwether
+        app.kubernetes.io/component: server
+        app.kubernetes.io/instance: bellwether
+        app.kubernetes.io/name: bellwether
+      # bellwether-members-service is a part of the members' URLs. Kustomize renames it with the Service (names.yaml).
       annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "4001"
-        # A part of the members' URLs. Kustomize renames it with the Service (names.yaml).
         bellwether-members-service: bellwether-members
+        prometheus.io/port: "4001"
+        prometheus.io/scrape: "true"
     spec:
       serviceAccountName: bellwether
-      # After a scale-down, a node removes the surplus members before it ends.
-      terminationGracePeriodSeconds: 45
+      # A node uses this time only while its stop would cost the quorum.
+      terminationGracePeriodSeconds: 600
       # Otherwise Kubernetes sets variables such as BELLWETHER_PORT, which look like settings.
       enableServiceLinks: false
       securityContext:
-        runAsUser: 10001
-        runAsNonRoot: true
         fsGroup: 10001
-        seccompProfile: {type: RuntimeDefault}
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
-                labelSelector: {matchLabels: {app: bellwether}}
+                labelSelector:
+                  matchLabels: {app: bellwether}
+                  matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: Exists}]
       containers:
         - name: bellwether
           image: bellwether:0.4.0
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           resources:
             limits:
               memory: 1Gi
@@ -117,6 +165,7 @@ spec:
             - name: BELLWETHER_NODE_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: BELLWETHER_FOLLOW_STATEFUL_SET, value: "true"}
+            - {name: TERMINATION_GRACE_PERIOD_SECONDS, value: "600"}
             - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
             # Probes and Prometheus have no certificate, so they need a port without TLS.
             - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}
@@ -136,6 +185,8 @@ spec:
             httpGet: {path: /livez, port: health}
             periodSeconds: 10
             timeoutSeconds: 5
+            # The quorum gains nothing from a node that hangs.
+            terminationGracePeriodSeconds: 45
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2

@@ -4,134 +4,19 @@ Each scenario has a namespace that enforces the restricted Pod Security Standard
 """
 
 import base64
-import http.client
 import json
 import os
 import socket
-import ssl
 import subprocess
 import sys
-import threading
-import time
-import traceback
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 
-import testkit
+import incidents
+from harness import ALL_OPTIONS, CHART, PASSWORD, SCRATCH, Cluster, create_claim, eventually, refused, run, signal, upgrade
 
-CHART = "packaging/helm/bellwether"
-ALL_OPTIONS = "--values tests/kubelet/all-options.yaml"
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
-PASSWORD = "root-password"
-# Generous, because the machine may be busy and DNS answers are cached.
-PATIENCE_SECONDS = 180
-SCRATCH = Path.home()
-
-eventually = partial(testkit.eventually, seconds=PATIENCE_SECONDS, ignoring=(AssertionError, OSError), interval=0.5)
-
-
-def run(command: str) -> str:
-    done = subprocess.run(command, check=False, shell=True, text=True, capture_output=True, timeout=PATIENCE_SECONDS)
-    assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
-    return done.stdout
-
-
-def refused(command: str, reason: str) -> None:
-    assert reason in run(f"! ({command}) 2>&1"), command
-
-
-class Cluster:
-    """A StatefulSet, and a client of its Service that opens a connection for each request and never retries."""
-
-    def __init__(self, name: str, is_secure: bool = False) -> None:
-        self.name, self.is_secure = name, is_secure
-        self.address = run(f"kubectl get service {name} -o jsonpath={{.spec.clusterIP}}")
-        self.acknowledged: set[str] = set()
-
-    def ask(self, method: str, path: str, body: str | None = None, password: str = PASSWORD) -> tuple[int, bytes]:
-        connection, headers = http.client.HTTPConnection(self.address, 2379 if self.is_secure else 4000, 10), {}
-        try:
-            connection.connect()
-            if self.is_secure:
-                trust = ssl.create_default_context(cafile=SCRATCH / "certs/ca.crt")
-                connection.sock = trust.wrap_socket(connection.sock, server_hostname=f"{self.name}.secure.svc")
-            if self.is_secure and password:
-                headers["Authorization"] = "Basic " + base64.b64encode(f"root:{password}".encode()).decode()
-            connection.request(method, path, body, headers)
-            response = connection.getresponse()
-            return response.status, response.read()
-        finally:
-            connection.close()
-
-    def cli(self, words: str, ordinal: int = 0) -> str:
-        return run(f"kubectl exec {self.name}-{ordinal} -c bellwether -- bellwether {words}")
-
-    def settle(self, size: int) -> None:
-        """Waits until exactly this many pods are up to date, ready, and the voters of one cluster."""
-
-        def is_settled() -> bool:
-            run(f"kubectl rollout status statefulset/{self.name} --timeout=5s")
-            pods = json.loads(run(f"kubectl get pods -l app={self.name} -o json"))["items"]
-            assert len(pods) == size and not any("deletionTimestamp" in pod["metadata"] for pod in pods)
-            for ordinal in range(size):
-                self.cli("status --ready", ordinal)
-                members = self.cli("member list", ordinal).splitlines()[1:]
-                assert [" yes " in line for line in members] == [True] * size, members
-            return self.ask("GET", "/readyz")[0] == 200
-
-        eventually(is_settled)
-
-    def lost(self, size: int) -> set[str]:
-        """The acknowledged keys that some pod does not return."""
-        found = [json.loads(self.cli("export w/ --flat --full-keys", ordinal)) for ordinal in range(size)]
-        return {key for key in self.acknowledged if not all(key in keys for keys in found)}
-
-    @contextmanager
-    def step(self, title: str, size: int = 3, may_fail: bool = False) -> Iterator[None]:
-        """Writes during the block, and until the cluster has settled at this size."""
-        failures, done, before, began = [], threading.Event(), len(self.acknowledged), time.monotonic()
-
-        def write() -> None:
-            while not done.wait(0.02):
-                key = f"w/{time.time_ns()}"
-                try:
-                    status, body = self.ask("PUT", f"/key/{key}?forward=true", '{"value": 1}')
-                    assert status in (200, 201), (status, body)
-                    self.acknowledged.add(key)
-                except (AssertionError, OSError, http.client.HTTPException) as error:
-                    # The function tells a failed connection from a missing response.
-                    place = traceback.extract_tb(error.__traceback__)[-1].name
-                    failures.append(f"{time.strftime('%T')} {error!r} in {place}")
-
-        writer = threading.Thread(target=write)
-        writer.start()
-        try:
-            yield
-            self.settle(size)
-        finally:
-            done.set()
-            writer.join()
-        written, lost, seconds = len(self.acknowledged) - before, self.lost(size), time.monotonic() - began
-        print(f"        {title}: {written} writes, {len(failures)} failed, {len(lost)} lost, {seconds:.0f} s")
-        assert written and not lost, sorted(lost)[:10]
-        assert may_fail or not failures, failures[:10]
-
-    def lose_volume(self, ordinal: int) -> None:
-        run(f"kubectl delete pvc data-{self.name}-{ordinal} --wait=false")
-        run(f"kubectl delete pod {self.name}-{ordinal}")
-
-
-def upgrade(name: str, values: str) -> None:
-    # After `kubectl scale`, Helm no longer owns the field `replicas`.
-    run(f"helm upgrade {name} {CHART} --reuse-values --force-conflicts --set {values}")
-
-
-def signal(ordinal: int, name: str) -> None:
-    container = run(f"kubectl get pod kv-{ordinal} -o jsonpath='{{.status.containerStatuses[0].containerID}}'")
-    run(f"ctr --namespace k8s.io tasks kill --signal {name} {container.split('/')[-1]}")
+RELEASED_CHART = "bf4510d7"
 
 
 def lifecycle() -> None:
@@ -139,7 +24,8 @@ def lifecycle() -> None:
     cluster, secret = Cluster("kv"), "kubectl get secret kv -o jsonpath={.data}"
     cluster.settle(3)
     generated = run(secret)
-    run("helm test kv")
+    assert "Healthy" in run("helm test kv --logs").title()
+    assert "kv-test" not in run("kubectl get pods")
 
     with cluster.step("rolling update"):
         upgrade("kv", "settings.LOG_TIME=true")
@@ -184,9 +70,7 @@ def secure() -> None:
     run(f"""cd && image/bin/bellwether certs {" ".join(hosts)} && cd certs &&
         kubectl create secret generic tls --from-file=ca.crt,tls.crt=node-1.crt,tls.key=node-1.key""")
     run(f"kubectl create secret generic root --from-literal=password={PASSWORD}")
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": spec}
-    run(f"echo '{json.dumps(claim)}' | kubectl create -f -")
+    create_claim("backups")
 
     run(f"helm install kv {CHART} {ALL_OPTIONS}")
     old, statuses = Cluster("kv", is_secure=True), []
@@ -215,9 +99,10 @@ def secure() -> None:
     new = Cluster("new", is_secure=True)
     new.acknowledged = old.acknowledged
     new.settle(1)
-    with new.step("restored, scaled too early, and restarted", size=1, may_fail=True):
+    with new.step("restored, scaled early, and restarted", size=1, may_fail=True):
         run("kubectl scale statefulset new --replicas=2")
-        eventually(lambda: "remove the value restore" in run("kubectl logs new-1 -c restore"))
+        new.settle(2)
+        assert "Nothing is restored" in run("kubectl logs new-1 -c restore")
         run("kubectl scale statefulset new --replicas=1 && kubectl delete pod new-0")
     refused(f"helm upgrade new {CHART} --reuse-values --set replicas=3", "--set restore=")
     with new.step("the restore is finished", may_fail=True):
@@ -225,6 +110,36 @@ def secure() -> None:
     with new.step("the restored pod loses its volume"):
         new.lose_volume(0)
     eventually(lambda: len(backups("new")) == 6)
+
+
+def openshift() -> None:
+    """A random user, and a certificate without its CA."""
+    run("""cd && image/bin/bellwether certs leaf --host kv.openshift.svc --host '*.kv-members.openshift.svc' &&
+        kubectl create secret tls tls --cert leaf/node-1.crt --key leaf/node-1.key""")
+    run(f"kubectl create secret generic root --from-literal=password={PASSWORD}")
+    create_claim("backups")
+    ids = "podSecurityContext.runAsUser=1000680000,podSecurityContext.fsGroup=1000680000"
+    run(f"helm install kv {CHART} {ALL_OPTIONS} --set {ids} --wait")
+
+    run("helm test kv && kubectl exec kv-1 -- bellwether put a 1")
+    eventually(lambda: run("kubectl exec deployment/kv-backup -- ls /backups"))
+    assert run("kubectl exec deployment/kv-backup -- ls /tls").split() == ["tls.crt"]
+
+
+def released_chart() -> None:
+    """An upgrade from the released chart, which also sets clusterSecret to the generated Secret."""
+    old = SCRATCH / "released"
+    run(f"mkdir -p {old} && git archive {RELEASED_CHART} {CHART} | tar -x -C {old}")
+    create_claim("backups")
+    run(f"helm install kv {old}/{CHART} --set backup.claim=backups --wait")
+    cluster = Cluster("kv")
+    cluster.settle(3)
+
+    with cluster.step("upgraded with the old values"):
+        upgrade("kv", "clusterSecret=kv")
+    assert run("kubectl get pod kv-0 -o jsonpath={.spec.securityContext.runAsUser}") == "10001"
+    with cluster.step("rolled back"):
+        run("helm rollback kv")
 
 
 def manifest() -> None:
@@ -279,12 +194,15 @@ def traefik() -> None:
 
 def main() -> None:
     assert "OUTER_NAMESPACES" in os.environ, "start this with tests/kubelet/run"
-    scenarios = {it.__name__: it for it in (lifecycle, secure, manifest, traefik)}
-    chosen = [scenarios[name] for name in sys.argv[1:] or scenarios]
-    for scenario in chosen:
-        name = scenario.__name__
-        run(f"kubectl create namespace {name} && kubectl config set-context --current --namespace {name}")
-        run(f"kubectl label namespace {name} pod-security.kubernetes.io/enforce=restricted")
+    scenarios = {it.__name__: it for it in (lifecycle, secure, openshift, released_chart, manifest, traefik)}
+    for incident in incidents.SCENARIOS:
+        scenarios |= {f"{incident.__name__}_{tool}": partial(incident, tool) for tool in incidents.TOOLS}
+
+    chosen = sys.argv[1:] or list(scenarios)
+    for name, scenario in [(name, scenarios[name]) for name in chosen]:
+        namespace = name.replace("_", "-")
+        run(f"kubectl create namespace {namespace} && kubectl config set-context --current --namespace {namespace}")
+        run(f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce=restricted")
         try:
             scenario()
         except Exception:
@@ -292,7 +210,7 @@ def main() -> None:
             print(f"FAILED  {name}; the logs are in {SCRATCH}. Run it alone: tests/kubelet/run {name}")
             raise
         print(f"ok      {name}")
-        run(f"kubectl delete namespace {name} --wait=false")
+        run(f"kubectl delete namespace {namespace} --wait=false")
     print(f"kubelet: {len(chosen)} passed, 0 failed")
 
 

@@ -11,6 +11,8 @@ image:
   repository: bellwether
   # The default is the chart's appVersion.
   tag: ""
+  # The default is that of Kubernetes.
+  pullPolicy: ""
   pullSecrets: []
 
 # The volume of each member. Kubernetes does not let an upgrade change these.
@@ -32,7 +34,7 @@ etcdPort: false
 # A Secret whose key `cluster` authenticates members to each other. The default is one that the chart generates.
 # Set this if `helm template` renders the chart, as in Argo CD.
 clusterSecret: ""
-# A Secret with tls.crt, tls.key and ca.crt. It turns on TLS.
+# A Secret with tls.crt, tls.key and optionally ca.crt. It turns on TLS.
 tlsSecret: ""
 # A Secret whose key `password` is the password of the user root. It turns on authentication.
 rootPasswordSecret: ""
@@ -45,7 +47,7 @@ backup:
   # Also save every change, so that any moment can be restored.
   follow: false
 
-# A file in backup.claim, from which `helm install` creates the cluster. It needs replicas=1.
+# A file in backup.claim, from which a new release creates its cluster, once. It needs replicas=1.
 # After backup.follow, write "." for the whole claim.
 restore: ""
 # The time or the revision to restore, such as 2026-01-31T14:30:00Z. By default, the newest state.
@@ -55,6 +57,35 @@ restoreAt: ""
 spreadOverZones: false
 nodeSelector: {}
 tolerations: []
+# The members' affinity. By default, they prefer different machines.
+affinity: {}
+priorityClassName: ""
+
+# The longest time for which a member delays its stop because the quorum needs it.
+terminationGracePeriodSeconds: 600
+
+# For all objects, for all pods, and for the clients' Service.
+commonLabels: {}
+commonAnnotations: {}
+podLabels: {}
+podAnnotations: {}
+service:
+  annotations: {}
+
+# For the members, such as a volume with a key for BELLWETHER_AUTH_TOKEN.
+extraVolumes: []
+extraVolumeMounts: []
+
+# OpenShift chooses the ids itself, so set runAsUser and fsGroup to null there.
+podSecurityContext:
+  runAsUser: 10001
+  runAsNonRoot: true
+  fsGroup: 10001
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
 
 # Objects for the Prometheus Operator.
 monitoring:

@@ -7,7 +7,51 @@
 {{- $name }}
 {{- end }}
 
-{{/* Removing a member needs a quorum before and after. Without one, Kubernetes would stop the pods anyway. */}}
+{{/* The labels of a pod, without those that change with the chart. Takes the root context and a component. */}}
+{{- define "bellwether.podLabels" -}}
+{{- $root := first . }}
+{{- $own := dict "app.kubernetes.io/name" $root.Chart.Name "app.kubernetes.io/instance" $root.Release.Name "app.kubernetes.io/component" (last .) }}
+{{- merge $own ($root.Values.podLabels | default dict) ($root.Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
+{{/* An object's metadata. Takes `root`, `name`, and optionally `component`, `labels` and `annotations`. */}}
+{{- define "bellwether.metadata" -}}
+{{- $values := .root.Values }}
+{{- $own := dict "app.kubernetes.io/name" .root.Chart.Name "app.kubernetes.io/instance" .root.Release.Name }}
+{{- $_ := set $own "app.kubernetes.io/component" (.component | default "server") }}
+{{- $_ := set $own "app.kubernetes.io/version" .root.Chart.AppVersion }}
+{{- $_ := set $own "app.kubernetes.io/managed-by" .root.Release.Service }}
+{{- $_ := set $own "helm.sh/chart" (printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace "+" "_") -}}
+name: {{ .name }}
+namespace: {{ quote .root.Release.Namespace }}
+labels:
+  {{- merge (dict) (.labels | default dict) $own ($values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge (dict) (.annotations | default dict) ($values.commonAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/*
+Selects the members. `app` alone also fits the backup pod of the release `kv` if this one is `kv-backup`, and the
+pods of earlier charts have no other label of ours.
+*/}}
+{{- define "bellwether.members" -}}
+matchLabels: {app: {{ include "bellwether.name" . }}}
+matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: Exists}]
+{{- end }}
+
+{{/*
+A value, given the root context, its key, and its default. `helm upgrade --reuse-values` hides the defaults of this
+chart behind those of the earlier one, and only there does a missing key not mean that the user has removed it.
+*/}}
+{{- define "bellwether.valueOr" -}}
+{{- $values := (first .).Values }}
+{{- $value := get $values (index . 1) | default dict }}
+{{- hasKey $values "terminationGracePeriodSeconds" | ternary $value (mergeOverwrite (last .) $value) | toYaml }}
+{{- end }}
+
+{{/* This only fails early. The pods themselves do not leave while that would cost the quorum. */}}
 {{- define "bellwether.checkScaleDown" -}}
 {{- $name := include "bellwether.name" . }}
 {{- $size := int .Values.replicas }}
@@ -35,10 +79,11 @@ http{{ if .Values.tlsSecret }}s{{ end }}://{{ include "bellwether.name" . }}.{{ 
 # Otherwise Kubernetes sets variables such as BELLWETHER_PORT, which look like settings.
 enableServiceLinks: false
 securityContext:
-  runAsUser: 10001
-  runAsNonRoot: true
-  fsGroup: 10001
-  seccompProfile: {type: RuntimeDefault}
+  {{- $default := dict "runAsUser" 10001 "runAsNonRoot" true "fsGroup" 10001 "seccompProfile" (dict "type" "RuntimeDefault") }}
+  {{- include "bellwether.valueOr" (list . "podSecurityContext" $default) | nindent 2 }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -52,10 +97,12 @@ tolerations: {{ toJson . }}
 
 {{- define "bellwether.container" -}}
 image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | include "bellwether.text" }}
+{{- with .Values.image.pullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+  {{- $default := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+  {{- include "bellwether.valueOr" (list . "securityContext" $default) | nindent 2 }}
 resources:
   {{- toYaml .Values.resources | nindent 2 }}
 {{- end }}
@@ -68,7 +115,7 @@ resources:
 {{/* The variables, mounts and volumes with which the command line trusts the cluster and logs in. */}}
 {{- define "bellwether.clientEnv" -}}
 {{- if .Values.tlsSecret }}
-- {name: BELLWETHER_CACERT, value: /tls/ca.crt}
+- {name: BELLWETHER_CACERT, value: /tls}
 {{- end }}
 {{- if .Values.rootPasswordSecret }}
 - {name: BELLWETHER_USER, value: root}
@@ -87,8 +134,17 @@ resources:
 
 {{- define "bellwether.clientVolumes" -}}
 {{- with .Values.tlsSecret }}
-- {name: tls, secret: {secretName: {{ quote . }}}}
+# Without the private key. Not every issuer writes ca.crt.
+- name: tls
+  secret:
+    secretName: {{ quote . }}
+    optional: true
+    items: [{key: ca.crt, path: ca.crt}, {key: tls.crt, path: tls.crt}]
 {{- end }}
+{{- include "bellwether.loginVolume" . }}
+{{- end }}
+
+{{- define "bellwether.loginVolume" -}}
 {{- with .Values.rootPasswordSecret }}
 - {name: login, secret: {secretName: {{ quote . }}}}
 {{- end }}

@@ -1,3 +1,7 @@
+{{- define "bellwether.gracePeriod" -}}
+{{ .Values.terminationGracePeriodSeconds | default 600 | int }}
+{{- end }}
+
 {{/* A node's settings. They must not depend on `replicas`, or scaling would restart every pod. */}}
 {{- define "bellwether.nodeEnv" -}}
 - name: MEMBERS_SERVICE
@@ -5,6 +9,7 @@
 - name: BELLWETHER_NODE_ID
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 - {name: BELLWETHER_FOLLOW_STATEFUL_SET, value: "true"}
+- {name: TERMINATION_GRACE_PERIOD_SECONDS, value: {{ include "bellwether.gracePeriod" . | quote }}}
 - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
 # Probes and Prometheus have no certificate, so they need a port without TLS.
 - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}
@@ -30,12 +35,14 @@
 - {name: data, mountPath: /data}
 - {name: secret, mountPath: /secret, readOnly: true}
 {{- include "bellwether.clientMounts" . }}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/*
-The init container of a restore. A restore founds a cluster, so a pod that restored beside other members would
-found a second one. Hence there is only one member while `restore` is set. The script enforces that, too, because
-`kubectl scale` and `helm template` get around the checks before it.
+The init container of a restore. The checks here only fail early, because `helm template` and `helm rollback` get
+around them. `--once` decides. There is one member meanwhile, because perhaps only one machine can mount the backups.
 */}}
 {{- define "bellwether.restore" -}}
 {{- $name := include "bellwether.name" . }}
@@ -52,23 +59,13 @@ found a second one. Hence there is only one member while `restore` is set. The s
 {{- end -}}
 - name: restore
   {{- include "bellwether.container" . | nindent 2 }}
-  command:
-    - sh
-    - -ec
-    - |
-      if [ "$BELLWETHER_NODE_ID" != {{ $name }}-0 ]; then
-        echo "remove the value restore before you add members"
-        exit 1
-      elif [ "$(cat /data/restored-from 2>/dev/null)" != "$BACKUP$RESTORE_AT" ]; then
-        bellwether snapshot restore "/backups/$BACKUP" ${RESTORE_AT:+"--at=$RESTORE_AT"}
-        echo "$BACKUP$RESTORE_AT" >/data/restored-from
-      fi
+  command: [bellwether, snapshot, restore, /backups/$(BACKUP), --once=/backups{{ if .Values.restoreAt }}, --at=$(RESTORE_AT){{ end }}]
   env:
     - {name: BACKUP, value: {{ quote .Values.restore }}}
     - {name: RESTORE_AT, value: {{ default "" .Values.restoreAt | quote }}}
     {{- include "bellwether.nodeEnv" . | nindent 4 }}
   volumeMounts:
-    # Writable, because a compressed backup is unpacked there.
+    # Writable, because a compressed backup is unpacked there, and the restore is recorded.
     - {name: backups, mountPath: /backups}
     {{- include "bellwether.nodeMounts" . | nindent 4 }}
 {{- end }}

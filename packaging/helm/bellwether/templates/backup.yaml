@@ -5,13 +5,17 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name "component" "backup") | nindent 2 }}
 spec:
   strategy: {type: Recreate}
   selector: {matchLabels: {app: {{ $name }}}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels:
+        {{- merge (dict "app" $name) (include "bellwether.podLabels" (list . "backup") | fromYaml) | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       # An interrupted backup does no harm, because a file gets its name only when it is complete.

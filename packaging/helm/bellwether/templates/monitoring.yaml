@@ -5,10 +5,10 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ $name }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name "labels" .Values.monitoring.labels) | nindent 2 }}
 spec:
-  selector: {matchLabels: {app: {{ $name }}}}
+  selector:
+    {{- include "bellwether.members" . | nindent 4 }}
   podMetricsEndpoints: [{port: health}]
 {{- end }}
 {{- if .Values.monitoring.rules }}
@@ -16,8 +16,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ $name }}
-  labels: {{ toJson .Values.monitoring.labels }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name "labels" .Values.monitoring.labels) | nindent 2 }}
 spec:
   {{- .Values.monitoring.rules | nindent 2 }}
 {{- end }}

@@ -2,13 +2,13 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 ---
 # A node reads the size of its own StatefulSet, to know which members there should be.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ $name }}], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
@@ -17,6 +17,6 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: [{kind: ServiceAccount, name: {{ $name }}}]

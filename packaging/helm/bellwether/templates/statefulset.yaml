@@ -4,15 +4,16 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 spec:
   maxUnavailable: 1
-  selector: {matchLabels: {app: {{ $name }}}}
+  selector:
+    {{- include "bellwether.members" . | nindent 4 }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-members
   replicas: {{ .Values.replicas }}
@@ -21,30 +22,36 @@ spec:
   selector: {matchLabels: {app: {{ $name }}}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels:
+        {{- merge (dict "app" $name) (include "bellwether.podLabels" (list . "server") | fromYaml) | toYaml | nindent 8 }}
+      {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "4001" }}
+      # bellwether-members-service is a part of the members' URLs. Kustomize renames it with the Service (names.yaml).
       annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "4001"
-        # A part of the members' URLs. Kustomize renames it with the Service (names.yaml).
-        bellwether-members-service: {{ $name }}-members
+        {{- merge (dict "bellwether-members-service" (print $name "-members")) (.Values.podAnnotations | default dict) $scrape | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
-      # After a scale-down, a node removes the surplus members before it ends.
-      terminationGracePeriodSeconds: 45
+      # A node uses this time only while its stop would cost the quorum.
+      terminationGracePeriodSeconds: {{ include "bellwether.gracePeriod" . }}
       {{- include "bellwether.pod" . | nindent 6 }}
       affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
-                labelSelector: {matchLabels: {app: {{ $name }}}}
+                labelSelector:
+                  {{- include "bellwether.members" . | nindent 18 }}
+        {{- end }}
       {{- if .Values.spreadOverZones }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: DoNotSchedule
-          labelSelector: {matchLabels: {app: {{ $name }}}}
+          labelSelector:
+            {{- include "bellwether.members" . | nindent 12 }}
       {{- end }}
       {{- if .Values.restore }}
       initContainers:
@@ -83,6 +90,8 @@ spec:
             httpGet: {path: /livez, port: health}
             periodSeconds: 10
             timeoutSeconds: 5
+            # The quorum gains nothing from a node that hangs.
+            terminationGracePeriodSeconds: 45
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
@@ -93,7 +102,13 @@ spec:
       volumes:
         - name: secret
           secret: {secretName: {{ .Values.clusterSecret | default $name }}}
-        {{- with include "bellwether.clientVolumes" . }}{{ indent 8 . }}{{ end }}
+        {{- with .Values.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+        {{- with include "bellwether.loginVolume" . }}{{ indent 8 . }}{{ end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         {{- if .Values.restore }}
         - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
         {{- end }}

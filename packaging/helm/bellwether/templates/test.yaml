@@ -1,9 +1,8 @@
+{{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ include "bellwether.name" . }}-test
-  annotations:
-    helm.sh/hook: test
+  {{- include "bellwether.metadata" (dict "root" . "name" (print (include "bellwether.name" .) "-test") "component" "test" "labels" (include "bellwether.podLabels" (list . "test") | fromYaml) "annotations" (merge $hook (.Values.podAnnotations | default dict))) | nindent 2 }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
