@@ -45,7 +45,7 @@ metadata:
     app.kubernetes.io/name: bellwether
     app.kubernetes.io/version: 0.4.0
 rules:
-  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---

@@ -161,7 +161,7 @@ async fn refusals_that_clients_ask_for_are_no_failures() {
         if busy >= 2 { Ok(seconds) } else { Err(facts["responses"].to_string()) }
     })
     .await;
-    assert!(seconds.iter().all(|second| second["failed"] == 0), "{seconds:?}");
+    assert!(seconds.iter().all(|second| second["failed"] == 0 && second["clientErrors"] == 0), "{seconds:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,6 +327,7 @@ async fn an_application_whose_requests_are_all_refused_is_a_finding() {
         (as_user(Request::get("/key/a"), "app"), 403),
         (Request::get("/key/a"), 401),
         (as_user(Request::get("/key/a?revision=2"), "root"), 410),
+        (as_user(Request::put("/key/a?lease=7", "1"), "root"), 404),
     ];
     // Each finding is asked for while only its own refusals go on.
     for (request, status) in refusals {

@@ -108,6 +108,10 @@ async fn a_refill_asks_systemd_for_more_time_and_a_stuck_start_does_not() {
     let _node =
         Node(serve(&cluster).env("NOTIFY_SOCKET", &path).stderr(Stdio::null()).spawn().expect("it starts"));
     assert_eq!(extensions_until("STATUS="), 0);
+    // The pause is the test's input: the node has nobody to catch up with meanwhile.
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    UnixDatagram::unbound().and_then(|socket| socket.send_to(b"MARK", &path)).expect("sent");
+    assert_eq!(extensions_until("MARK"), 0);
 
     (1..3).for_each(|node| cluster.spawn(node));
     assert!(extensions_until("READY=1") > 0);

@@ -24,7 +24,7 @@ def lifecycle() -> None:
     cluster, secret = Cluster("kv"), "kubectl get secret kv -o jsonpath={.data}"
     cluster.settle(3)
     generated = run(secret)
-    assert "Healthy" in run("helm test kv --logs").title()
+    assert "No findings" in run("helm test kv --logs")
     assert "kv-test" not in run("kubectl get pods")
 
     with cluster.step("rolling update"):
@@ -62,6 +62,10 @@ def lifecycle() -> None:
         run("kubectl wait --for=condition=Ready=false pod/kv-1 --timeout=60s")
         refused(f"helm upgrade kv {CHART} --reuse-values --force-conflicts --set replicas=2", "no quorum")
         signal(1, "CONT")
+
+    run("helm uninstall kv && kubectl wait --for=delete pods -l app=kv --timeout=60s")
+    run(f"helm install other {CHART} --set name=kv --wait")
+    assert run(secret) == generated and not cluster.lost(3)
 
 
 def secure() -> None:
@@ -136,7 +140,7 @@ def released_chart() -> None:
     cluster.settle(3)
 
     with cluster.step("upgraded with the old values"):
-        upgrade("kv", "clusterSecret=kv")
+        upgrade("kv", "clusterSecret=kv,terminationGracePeriodSeconds=90")
     assert run("kubectl get pod kv-0 -o jsonpath={.spec.securityContext.runAsUser}") == "10001"
     with cluster.step("rolled back"):
         run("helm rollback kv")

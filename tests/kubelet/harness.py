@@ -84,11 +84,13 @@ class Cluster:
                 self.cli("status --ready", ordinal)
                 members = self.cli("member list", ordinal).splitlines()[1:]
                 assert [" yes " in line for line in members] == [True] * size, members
+            # The Service chooses a pod at random, and kube-proxy may still have one that is gone.
+            replies = [self.ask("GET", "/v1/facts") for _ in range(4 * size)]
+            assert all(status == 200 for status, _ in replies), replies
+            self.cluster_ids |= {json.loads(facts)["clusterId"] for _, facts in replies}
             return self.ask("GET", "/readyz")[0] == 200
 
         eventually(is_settled)
-        # The Service chooses a pod at random, and `lost` asks each one.
-        self.cluster_ids |= {json.loads(self.ask("GET", "/v1/facts")[1])["clusterId"] for _ in range(4 * size)}
         assert len(self.cluster_ids) == 1, f"a second cluster has started: {self.cluster_ids}"
 
     def lost(self, size: int) -> set[str]:

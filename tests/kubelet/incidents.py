@@ -137,8 +137,13 @@ def scale_downs(tool: str) -> None:
                 eventually(lambda pod=pod: "Not stopping yet" in run(f"kubectl logs {pod}"))
             for pod in "kv-1", "kv-2":
                 run(f"kubectl exec {pod} -- sh -c 'kill -INT 1'")
-        eventually(lambda: "kubectl scale" in await_finding(0, "no-quorum")["command"])
+            eventually(lambda: "kubectl scale" in await_finding(0, "no-quorum")["command"])
         run(await_finding(0, "no-quorum")["command"])
+
+    # The pod that is down will never return, so the others must not wait for it.
+    with member_down(0):
+        await_finding(1, "member-down")
+        run("kubectl delete statefulset kv --cascade=foreground --timeout=60s")
 
 
 def restores(tool: str) -> None:
@@ -156,10 +161,15 @@ def restores(tool: str) -> None:
             release.apply(replicas=3, restore="")
         if loses_volume:
             cluster.lose_volume(0)
+        else:
+            # The usual way to change an immutable field, after which the set has another UID.
+            run("kubectl delete statefulset kv --cascade=orphan")
+            release.apply()
         with cluster.step(title, size=1, may_fail=True):
             release.roll_back(1)
         assert "Nothing is restored" in run("kubectl logs kv-0 -c restore")
 
+    run("kubectl delete pvc data-kv-1 data-kv-2")
     cluster.lose_volume(0)
     eventually(lambda: "has restored a backup before" in run("kubectl logs kv-0 -c restore"))
 

@@ -94,3 +94,6 @@ monitoring:
   rules: ""
   # The labels by which your Prometheus selects both.
   labels: {}
+
+# Do not set this. It is missing if `helm upgrade --reuse-values` hides this file behind that of an earlier chart.
+chartDefaults: true

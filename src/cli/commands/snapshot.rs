@@ -232,23 +232,25 @@ async fn note_if_open_in_etcd(access: &Access, client: &Client) {
 impl RestoreFile {
     fn run(self) -> Result<(), Failure> {
         let config = self.new.config()?;
-        let record = match self.once.as_deref().map(|records| plan_once(&config, records)).transpose()? {
+        let path = self.file.or(self.from).expect("one of both is required");
+        let described =
+            format!("{path:?} {}", self.at.at.as_ref().map(ToString::to_string).unwrap_or_default());
+        let record = match self.once.map(|records| plan_once(&config, &records, &described)).transpose()? {
             Some(RestorePlan::Skip(why)) => return output::done(format_args!("Nothing is restored: {why}")),
             Some(RestorePlan::Restore(record)) => Some(record),
             None => None,
         };
 
-        let path = self.file.or(self.from).expect("one of both is required");
         let backup = backups::open(&path, self.at.at, History::Short, self.check.skip_hash_check)?;
         endpoints::run(Call::Write, self.new.found(&config, self.new.prepare(backup.file)?))?;
         record.map_or(Ok(()), |record| record.save()).map_err(|error| Failure::error(format!("{error:#}")))
     }
 }
 
-fn plan_once(config: &Config, records: &Path) -> Result<RestorePlan, Failure> {
+fn plan_once(config: &Config, records: &Path, backup: &str) -> Result<RestorePlan, Failure> {
     endpoints::run(Call::Read, async {
         let world = World::real(&config.data_dir, Some(0)).map_err(cannot("open", &config.data_dir))?;
-        let plan = plan_restore(config, world.disk.as_ref(), records).await;
+        let plan = plan_restore(config, world.disk.as_ref(), records, backup).await;
         plan.map_err(|error| Failure::error(format!("{error:#}")))
     })
 }

@@ -7,9 +7,17 @@ use crate::words;
 
 /// The advice and the command for a quorum that a scale-down has cost.
 pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
-    let command = cluster.nodes.iter().find_map(|facts| facts.stateful_set.as_ref()?.scale_up_command())?;
-    let advice = "A scale-down has ended pods that are still voters. Scale the StatefulSet up again, also in its \
-                  values, and scale it down when all pods are ready.";
+    let mut sets = cluster.nodes.iter().filter_map(|facts| facts.stateful_set.as_ref());
+    let (set, command) = sets.find_map(|set| Some((set, set.scale_up_command()?)))?;
+    let advice = match set.api_error {
+        None => {
+            "A scale-down has ended pods that are still voters. Scale the StatefulSet up again, also in its values, \
+             and scale it down when all pods are ready."
+        }
+        Some(_) => {
+            "If the StatefulSet was scaled down, scale it up again. Otherwise, find out why these pods are down."
+        }
+    };
     Some((advice, command))
 }
 
@@ -26,9 +34,10 @@ pub fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
         title: format!("{} cannot use the Kubernetes API.", words::list(&nodes)),
         evidence: format!("{} reports: {error}.", nodes[0]),
         nodes,
-        advice: "Check the pods' Role, and any NetworkPolicy for their egress. Until then, do not scale the \
-                 StatefulSet: no pod can join or leave the cluster."
-            .to_owned(),
+        advice:
+            "Check the pods' Role, and any NetworkPolicy for their egress. Until then, no pod can join or \
+                 leave the cluster, so a scale-down may cost the quorum."
+                .to_owned(),
         command: set.kubectl(&["get", "role,rolebinding,networkpolicy"]),
     })
 }

@@ -122,7 +122,7 @@ impl ApiError {
     pub fn key_not_found(key: &str) -> Self {
         let mut error = Self::new(StatusCode::NOT_FOUND, "key-not-found", "Key not found");
         error.0.facts.key = Some(key.to_owned());
-        error
+        error.by_design()
     }
 
     /// Another client holds the lock, or leads the election.
@@ -426,7 +426,7 @@ impl From<Error> for ApiError {
                     .with_hint("the lease has ended; POST /v1/leases grants a new one")
             }
             Error::Refused(Refusal::KeyNotFound) => {
-                Self::new(StatusCode::NOT_FOUND, "key-not-found", "Key not found").with_hint(text)
+                Self::new(StatusCode::NOT_FOUND, "key-not-found", "Key not found").with_hint(text).by_design()
             }
             Error::Refused(Refusal::NoInteger | Refusal::IntegerOverflow) => {
                 Self::new(StatusCode::CONFLICT, "no-integer", "Not an integer").with_hint(text)

@@ -26,8 +26,8 @@ use anyhow::Context;
 use tokio::time::sleep;
 
 use bellwether_base::env::Disk;
-use bellwether_node::Node;
 use bellwether_node::config::{Config, Pod};
+use bellwether_node::{Node, VoterState};
 
 pub use self::restore::{RestorePlan, RestoreRecord, plan_restore};
 pub use self::stop::until_safe_to_stop;
@@ -87,7 +87,7 @@ pub async fn follow(node: Node) {
             Ok(scale) => {
                 failures = 0;
                 node.update_stateful_set(|set| set.api_error = None);
-                note_missing_pods(&node, pod, scale.size);
+                note_missing_pods(&node, pod, Some(scale.size));
                 remove_silent_surplus(&node, pod, scale.size).await;
             }
             Err(error) => {
@@ -96,25 +96,34 @@ pub async fn follow(node: Node) {
                     tracing::warn!("{error:#}. A scale-down could now cost the quorum");
                 }
                 let lasting = (failures >= LASTING_FAILURES).then(|| format!("{error:#}"));
-                node.update_stateful_set(|set| set.api_error = lasting);
+                if lasting.is_some() {
+                    node.update_stateful_set(|set| set.api_error = lasting);
+                    note_missing_pods(&node, pod, None);
+                }
             }
         }
         sleep(SILENCE).await;
     }
 }
 
-/// Without a quorum, nobody can remove the voters whose pods a scale-down has ended, so these must return.
-fn note_missing_pods(node: &Node, pod: &Pod, size: u32) {
+/// Without a quorum, nobody can remove the voters whose pods a scale-down has ended, so these must return. If the size
+/// is unknown, any pod after this one may be such a voter.
+fn note_missing_pods(node: &Node, pod: &Pod, size: Option<u32>) {
     let voters = node.voter_states();
-    let missing = voters.iter().filter(|voter| !voter.is_up && pod.is_surplus(&voter.name, size));
-    let needed = missing.filter_map(|voter| pod.ordinal_of(&voter.name)?.checked_add(1)).max();
     let has_quorum = voters.iter().filter(|voter| voter.is_up).count() > voters.len() / 2;
-    let needed = needed.filter(|_| !has_quorum);
+    let is_missing = |voter: &VoterState| {
+        !voter.is_up && pod.is_surplus(&voter.name, size.unwrap_or(pod.ordinal.saturating_add(1)))
+    };
+    let last = voters.iter().filter_map(|voter| pod.ordinal_of(&voter.name)).max();
+    let needed =
+        last.filter(|_| !has_quorum && voters.iter().any(is_missing)).map(|last| last.saturating_add(1));
 
     node.update_stateful_set(|set| {
         let is_news = std::mem::replace(&mut set.needed_size, needed) != needed;
         if let Some(command) = set.scale_up_command().filter(|_| is_news) {
-            tracing::error!("There is no quorum, because a scale-down has ended pods that are still voters. Run `{command}`");
+            tracing::error!(
+                "There is no quorum without the last pods. If a scale-down has ended them, run `{command}`"
+            );
         }
     });
 }

@@ -63,9 +63,9 @@ impl Notifier {
 
             // A refill may take hours, and would begin anew after each timeout. A node that is stuck still times out.
             let now = node.catch_up_progress();
-            if std::mem::replace(&mut progress, now) != now
-                || node.metrics().counts.snapshots_installing.get() > 0
-            {
+            let installs =
+                node.metrics().counts.snapshots_installing.get() > 0 && node.disk_stalled_for() < EXTENSION;
+            if std::mem::replace(&mut progress, now) != now || installs {
                 self.send(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
             }
             tokio::time::sleep(LOOK).await;

@@ -53,6 +53,7 @@ impl Unanswered {
     pub fn answer<B>(mut self, response: &Response<B>) {
         let code = grpc_code(response.headers());
         let status = code.map_or(response.status(), status_of);
+        let is_by_design = response.extensions().get::<ByDesign>().is_some();
         let service = match status {
             _ if self.purpose == Purpose::Check => None,
             // Any client can send no credentials or a wrong password, but a token was valid once.
@@ -63,11 +64,11 @@ impl Unanswered {
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT if code.is_none() => {
                 self.failure_after(ABANDONED_AFTER).or(Some(Service::ClientError(self.client)))
             }
-            _ if is_answer(status, code) => Some(Service::Served),
+            _ if is_answer(status, code, is_by_design) => Some(Service::Served),
             _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
                 Some(Service::ClientError(self.client))
             }
-            _ if response.extensions().get::<ByDesign>().is_some() => None,
+            _ if is_by_design => None,
             // This deadline is the client's own.
             _ if code == Some(Code::DeadlineExceeded) => self.failure_after(FAIR_TIMEOUT),
             StatusCode::GATEWAY_TIMEOUT if self.purpose != Purpose::Work => None,
@@ -96,17 +97,16 @@ impl Drop for Unanswered {
 }
 
 /// Whether a correct client gets this response in its normal work.
-fn is_answer(status: StatusCode, code: Option<Code>) -> bool {
-    match code {
-        Some(Code::InvalidArgument | Code::OutOfRange) => false,
-        Some(_) => matches!(status, StatusCode::OK | StatusCode::BAD_REQUEST),
-        None => {
-            status < StatusCode::BAD_REQUEST
-                || matches!(
-                    status,
-                    StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED
-                )
+fn is_answer(status: StatusCode, code: Option<Code>, is_by_design: bool) -> bool {
+    match (code, status) {
+        // The lock and election services report a lost race as `Unknown`.
+        (Some(code), _) => {
+            matches!(code, Code::Ok | Code::Unknown | Code::Aborted | Code::AlreadyExists | Code::Cancelled)
         }
+        // A missing key is one, but a wrong path or a lease that has ended is not.
+        (None, StatusCode::NOT_FOUND) => is_by_design,
+        (None, StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED) => true,
+        (None, status) => status < StatusCode::BAD_REQUEST,
     }
 }
 
@@ -125,7 +125,6 @@ fn status_of(code: Code) -> StatusCode {
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        // The lock and election services report a lost race as `Unknown`.
         _ => StatusCode::BAD_REQUEST,
     }
 }

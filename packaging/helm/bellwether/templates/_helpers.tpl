@@ -48,7 +48,7 @@ chart behind those of the earlier one, and only there does a missing key not mea
 {{- define "bellwether.valueOr" -}}
 {{- $values := (first .).Values }}
 {{- $value := get $values (index . 1) | default dict }}
-{{- hasKey $values "terminationGracePeriodSeconds" | ternary $value (mergeOverwrite (last .) $value) | toYaml }}
+{{- hasKey $values "chartDefaults" | ternary $value (mergeOverwrite (last .) $value) | toYaml }}
 {{- end }}
 
 {{/* This only fails early. The pods themselves do not leave while that would cost the quorum. */}}

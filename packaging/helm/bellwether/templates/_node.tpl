@@ -24,7 +24,7 @@
   value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
 {{- end }}
 {{- range $setting, $value := .Values.settings }}
-- {name: BELLWETHER_{{ $setting }}, value: {{ include "bellwether.text" $value | quote }}}
+- {name: BELLWETHER_{{ trimPrefix "BELLWETHER_" $setting }}, value: {{ include "bellwether.text" $value | quote }}}
 {{- end }}
 # For `kubectl exec POD -- bellwether get KEY`.
 - {name: BELLWETHER_ENDPOINT, value: "{{ if .Values.tlsSecret }}$(BELLWETHER_ADVERTISE_URL){{ else }}http://127.0.0.1:4000{{ end }}"}

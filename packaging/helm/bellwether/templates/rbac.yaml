@@ -10,7 +10,7 @@ kind: Role
 metadata:
   {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [{{ $name }}], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [{{ $name }}], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---

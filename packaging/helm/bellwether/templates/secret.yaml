@@ -2,7 +2,9 @@
 {{- $existing := lookup "v1" "Secret" .Release.Namespace $name }}
 {{- /* An earlier chart's Secret lacks the policy, so Helm would delete it while pods still need it. */}}
 {{- $isOwn := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $existing) .Release.Name }}
-{{- if or (not .Values.clusterSecret) $isOwn }}
+{{- /* That of an uninstalled release with the same `name` is used as it is, like its volumes. */}}
+{{- $isKept := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $existing) .Chart.Name }}
+{{- if or $isOwn (not (or .Values.clusterSecret $isKept)) }}
 {{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false" "argocd.argoproj.io/compare-options" "IgnoreExtraneous" }}
 apiVersion: v1
 kind: Secret

@@ -1,4 +1,4 @@
-//! The two questions that a pod asks the Kubernetes API: the size of its StatefulSet, and the set's volume claims.
+//! The questions that a pod asks the Kubernetes API about its StatefulSet, and about the set's volume claims.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,10 +42,17 @@ pub struct Claim {
     pub created: String,
 }
 
-/// Whether the API has said that the set, or this pod's permission, does not exist. An uninstall deletes both.
+/// Whether the API has said that the set or this pod's account does not exist. An uninstall deletes both. A missing
+/// permission says nothing about the set.
 pub fn is_gone(error: &anyhow::Error) -> bool {
-    let gone = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::NOT_FOUND];
+    let gone = [StatusCode::UNAUTHORIZED, StatusCode::NOT_FOUND];
     error.downcast_ref::<Refusal>().is_some_and(|refusal| gone.iter().any(|status| *status == refusal.status))
+}
+
+/// Whether the set only waits for its pods to end. The role of an earlier chart does not allow this question.
+pub async fn is_being_deleted(pod: &Pod) -> bool {
+    let set = get("apis/apps/v1", &format!("statefulsets/{}", pod.set), "StatefulSet").await;
+    set.is_ok_and(|set| !metadata(&set, "deletionTimestamp").is_empty())
 }
 
 pub fn namespace() -> anyhow::Result<String> {

@@ -1,9 +1,11 @@
 //! Makes the restore in a pod's init container happen once, although that runs at each start of each pod.
 //!
 //! A rollback or a repeated apply brings the init container back long after the restore, perhaps together with an empty
-//! volume. So the record of the restore lies beside the backups, and names the StatefulSet by its UID.
+//! volume. So the record lies beside the backups. It has a line for each restore under this name, with the UID of the
+//! StatefulSet and the backup.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -23,42 +25,93 @@ pub enum RestorePlan {
     Skip(&'static str),
 }
 
-/// The file whose existence says that a StatefulSet has had its restore.
-pub struct RestoreRecord(PathBuf);
+/// The line that says that a StatefulSet has had its restore, and the open file for it.
+pub struct RestoreRecord {
+    path: PathBuf,
+    file: File,
+    line: String,
+}
 
 impl RestoreRecord {
-    pub fn save(&self) -> anyhow::Result<()> {
-        let directory = self.0.parent().expect("the path was joined to a directory");
-        File::create(&self.0).with_context(|| format!("cannot create {}", self.0.display()))?;
+    /// Also returns the earlier lines.
+    fn open(path: PathBuf, line: String) -> anyhow::Result<(Self, String)> {
+        let open = || -> io::Result<(File, String)> {
+            let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
+            let mut lines = String::new();
+            file.read_to_string(&mut lines)?;
+            Ok((file, lines))
+        };
+        let (file, lines) =
+            open().with_context(|| format!("cannot record a restore in {}", path.display()))?;
+        Ok((Self { path, file, line }, lines))
+    }
+
+    pub fn save(mut self) -> anyhow::Result<()> {
+        let saved = writeln!(self.file, "{}", self.line).and_then(|()| self.file.sync_all());
+        saved.with_context(|| format!("cannot record the restore in {}", self.path.display()))?;
         // Some network shares cannot sync a directory, and write it through instead.
-        let _ = File::open(directory).and_then(|directory| directory.sync_all());
+        let _ = self.path.parent().map(|directory| File::open(directory)?.sync_all());
         Ok(())
     }
 }
 
-/// `records` is a directory that outlives the pod's volume.
-pub async fn plan_restore(config: &Config, disk: &dyn Disk, records: &Path) -> anyhow::Result<RestorePlan> {
+/// What the record says about earlier restores under this name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Earlier {
+    Nothing,
+    /// Another StatefulSet has restored this backup. It may have been replaced without its pods, to change a field.
+    SameBackup,
+    SameSet,
+}
+
+/// `records` is a directory that outlives the pod's volume, and `backup` describes what would be restored.
+pub async fn plan_restore(
+    config: &Config,
+    disk: &dyn Disk,
+    records: &Path,
+    backup: &str,
+) -> anyhow::Result<RestorePlan> {
     let pod =
         config.pod.as_ref().context("only a pod with BELLWETHER_FOLLOW_STATEFUL_SET can restore once")?;
     if pod.ordinal > 0 {
         return Ok(RestorePlan::Skip("only the first pod restores, and this one joins it"));
     }
 
+    // A member must start without the API and without the record. A restore needs both.
     let has_member = Node::has_member(disk);
-    let ask = || async {
-        let scale = api::scale(pod).await?;
-        anyhow::Ok((api::claims(pod, &scale).await?, scale))
+    let look_up = async {
+        let ask = || async {
+            let scale = api::scale(pod).await?;
+            anyhow::Ok((api::claims(pod, &scale).await?, scale))
+        };
+        let (claims, scale) = api::retry(ask).await.context(NEEDS_API)?;
+        let path = records.join(format!(".restored-{}.{}", pod.set, api::namespace()?));
+        let (record, lines) = RestoreRecord::open(path, format!("{} {backup}", scale.uid))?;
+        anyhow::Ok((claims, scale, record, lines))
     };
-    let (claims, scale) = match api::retry(ask).await {
-        Ok(answers) => answers,
+    let (claims, scale, record, lines) = match look_up.await {
+        Ok(found) => found,
         Err(_) if has_member => return Ok(RestorePlan::Skip(HAS_DATA)),
-        Err(error) => return Err(error.context(NEEDS_API)),
+        Err(error) => return Err(error),
     };
 
-    let record = records.join(format!(".restored-{}-{}", pod.set, scale.uid));
-    let was_restored = record.try_exists().with_context(|| format!("cannot read {}", records.display()))?;
-    let skip = reason_to_skip(pod, &scale, &claims, has_member, was_restored)?;
-    Ok(skip.map_or(RestorePlan::Restore(RestoreRecord(record)), RestorePlan::Skip))
+    let restores: Vec<_> = lines.lines().filter_map(|line| line.split_once(' ')).collect();
+    let earlier = if restores.iter().any(|(uid, _)| *uid == scale.uid) {
+        Earlier::SameSet
+    } else if restores.iter().any(|(_, restored)| *restored == backup) {
+        Earlier::SameBackup
+    } else {
+        Earlier::Nothing
+    };
+    let Some(why) = reason_to_skip(pod, &scale, &claims, has_member, earlier)? else {
+        return Ok(RestorePlan::Restore(record));
+    };
+
+    // A crash may have come between the restore and its record. The next start tries again.
+    if earlier != Earlier::SameSet {
+        let _ = record.save();
+    }
+    Ok(RestorePlan::Skip(why))
 }
 
 fn reason_to_skip(
@@ -66,10 +119,9 @@ fn reason_to_skip(
     scale: &Scale,
     claims: &[Claim],
     has_member: bool,
-    was_restored: bool,
+    earlier: Earlier,
 ) -> anyhow::Result<Option<&'static str>> {
-    const EARLIER_CLUSTER: &str =
-        "may hold an earlier cluster: restore under another name, or delete the claims first";
+    const IN_USE: &str = "may hold a cluster. To keep that, remove the value restore. To replace it, restore under another name";
     let other = claims.iter().find(|claim| claim.ordinal != pod.ordinal);
     let is_alone = scale.size <= 1 && other.is_none();
 
@@ -77,20 +129,22 @@ fn reason_to_skip(
         // A set that is installed on an old volume must not pass its data off as that of the backup.
         let is_left_over = |claim: &&Claim| claim.ordinal == pod.ordinal && claim.created < scale.created;
         return match claims.iter().find(is_left_over) {
-            Some(claim) if !was_restored => bail!("the claim {} {EARLIER_CLUSTER}", claim.name),
+            Some(claim) if earlier == Earlier::Nothing => bail!("the claim {} {IN_USE}", claim.name),
             _ => Ok(Some(HAS_DATA)),
         };
     }
-    match (was_restored, other) {
-        (true, _) if is_alone => bail!(
+    match (earlier, other) {
+        (Earlier::SameSet, _) if is_alone => bail!(
             "this StatefulSet has restored a backup before, and its only pod has lost its volume since. To restore again, uninstall the release, delete its claim, and install it anew"
         ),
-        (true, _) => Ok(Some("this StatefulSet has had its restore, so this pod joins the others")),
-        (false, Some(claim)) => bail!("the claim {} {EARLIER_CLUSTER}", claim.name),
-        (false, None) if !is_alone => {
+        (Earlier::SameSet, _) | (Earlier::SameBackup, Some(_)) => {
+            Ok(Some("this backup was restored before, so this pod joins the others"))
+        }
+        (Earlier::Nothing, Some(claim)) => bail!("the claim {} {IN_USE}", claim.name),
+        (_, None) if !is_alone => {
             bail!("a restore needs a StatefulSet of one pod; add the others afterwards")
         }
-        (false, None) => Ok(None),
+        (_, None) => Ok(None),
     }
 }
 
@@ -99,13 +153,13 @@ mod tests {
     use super::*;
 
     /// The set was created at time 5. Each claim is given by its time.
-    fn decide(size: u32, claims: &[u32], has_member: bool, was_restored: bool) -> &'static str {
+    fn decide(size: u32, claims: &[u32], has_member: bool, earlier: Earlier) -> &'static str {
         let pod = Pod::of("kv-0", Some("http://kv-0.members:4000")).expect("a pod");
         let scale = Scale { size, created: "5".to_owned(), ..Scale::default() };
         let claim =
             |(ordinal, time): (u32, &u32)| Claim { name: String::new(), ordinal, created: time.to_string() };
         let claims: Vec<Claim> = (0..).zip(claims).map(claim).collect();
-        match reason_to_skip(&pod, &scale, &claims, has_member, was_restored) {
+        match reason_to_skip(&pod, &scale, &claims, has_member, earlier) {
             Ok(None) => "restores",
             Ok(Some(_)) => "skips",
             Err(_) => "refuses",
@@ -114,18 +168,36 @@ mod tests {
 
     #[test]
     fn only_a_new_set_of_one_pod_restores() {
-        assert_eq!(decide(1, &[5], false, false), "restores");
-        assert_eq!(decide(1, &[1], false, false), "restores", "the claim of a failed attempt is empty");
-        assert_eq!(decide(3, &[5], false, false), "refuses");
-        assert_eq!(decide(1, &[5, 1], false, false), "refuses", "another claim may hold a cluster");
-        assert_eq!(decide(1, &[1], true, false), "refuses", "the data is from an earlier release");
-        assert_eq!(decide(1, &[5, 5, 5], true, false), "skips", "the value is added to a running release");
+        assert_eq!(decide(1, &[5], false, Earlier::Nothing), "restores");
+        assert_eq!(
+            decide(1, &[1], false, Earlier::Nothing),
+            "restores",
+            "the claim of a failed attempt is empty"
+        );
+        assert_eq!(decide(3, &[5], false, Earlier::Nothing), "refuses");
+        assert_eq!(
+            decide(1, &[5, 1], false, Earlier::Nothing),
+            "refuses",
+            "another claim may hold a cluster"
+        );
+        assert_eq!(decide(1, &[1], true, Earlier::Nothing), "refuses", "the data is from an earlier release");
+        assert_eq!(
+            decide(1, &[5, 5, 5], true, Earlier::Nothing),
+            "skips",
+            "the value is added to a running release"
+        );
     }
 
     #[test]
     fn a_rollback_does_not_restore_again() {
-        assert_eq!(decide(1, &[1, 6, 6], true, true), "skips");
-        assert_eq!(decide(1, &[9, 6, 6], false, true), "skips", "the other members refill it");
-        assert_eq!(decide(1, &[9], false, true), "refuses", "it would silently lose the later writes");
+        assert_eq!(decide(1, &[1, 2, 2], true, Earlier::SameBackup), "skips", "only the set was replaced");
+        assert_eq!(decide(1, &[5], false, Earlier::SameBackup), "restores", "a new installation");
+        assert_eq!(decide(1, &[1, 6, 6], true, Earlier::SameSet), "skips");
+        assert_eq!(decide(1, &[9, 6, 6], false, Earlier::SameSet), "skips", "the other members refill it");
+        assert_eq!(
+            decide(1, &[9], false, Earlier::SameSet),
+            "refuses",
+            "it would silently lose the later writes"
+        );
     }
 }

@@ -23,6 +23,8 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 /// Each other pod waits this much longer than the next one, and so notices if that has ended.
 const STAGGER: Duration = Duration::from_secs(4);
+/// A voter that has returned counts after this time, because one in a crash loop also answers for a moment.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// An API server that has just started may deny what it allows a moment later.
 const GONE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,35 +64,76 @@ pub async fn until_safe_to_stop(node: &Node) -> Option<Departure> {
 async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
     let began = Instant::now();
     let deadline = began + grace_period().saturating_sub(SHUTDOWN_TIME);
+    let mut set = SetState::default();
     let mut announced = Step::Stop;
-    let mut size = None;
+    let mut last_absence: Option<Instant> = None;
     loop {
-        let answer = api::scale(pod).await;
-        let voters = node.voter_states();
-        let step = match &answer {
-            Ok(scale) => next_step(pod, Some(*size.insert(scale.size)), &voters),
-            Err(error) if api::is_gone(error) && began.elapsed() >= GONE_TIMEOUT => Step::Stop,
-            Err(_) if size.is_none() && began.elapsed() < api_timeout(pod, &voters) => Step::AwaitSize,
-            Err(_) => next_step(pod, size, &voters),
-        };
-
-        if step == Step::Leave {
-            announce(node, pod, &step);
-            return Some(Departure { pod: pod.clone(), deadline });
-        }
-        if step == Step::Stop || Instant::now() >= deadline {
-            if let Err(error) = answer {
-                tracing::warn!("{error:#}. This node stays a member. {IF_SCALED_DOWN}");
-            } else if step != Step::Stop {
-                tracing::error!("The grace period is over, so this node stops as a member. {IF_SCALED_DOWN}");
-            }
+        set.refresh(pod).await;
+        if set.is_ending() {
             return None;
         }
-        if step != announced {
-            announce(node, pod, &step);
-            announced = step;
+
+        let voters = node.voter_states();
+        let stagger = stagger(pod, &voters);
+        let is_size_due = set.size.is_none() && began.elapsed() < API_TIMEOUT + stagger;
+        let step = if is_size_due { Step::AwaitSize } else { next_step(pod, set.size, &voters) };
+        if matches!(step, Step::AwaitReturn(_)) {
+            last_absence = Some(Instant::now());
+        }
+
+        let is_late = Instant::now() >= deadline;
+        let has_settled = is_late || last_absence.is_none_or(|at| at.elapsed() >= SETTLE_TIME + stagger);
+        match step {
+            Step::Leave if has_settled => {
+                announce(node, pod, &step);
+                return Some(Departure { pod: pod.clone(), deadline });
+            }
+            Step::Stop if has_settled => {
+                if let Some(error) = set.error.filter(|_| set.size.is_none()) {
+                    tracing::warn!("{error:#}. This node stays a member. {IF_SCALED_DOWN}");
+                }
+                return None;
+            }
+            _ if is_late => {
+                tracing::error!("The grace period is over, so this node stops as a member. {IF_SCALED_DOWN}");
+                return None;
+            }
+            Step::Leave | Step::Stop => {}
+            _ if step == announced => {}
+            _ => {
+                announce(node, pod, &step);
+                announced = step;
+            }
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What the API has told about the StatefulSet since the stop began.
+#[derive(Default)]
+struct SetState {
+    size: Option<u32>,
+    /// That of the last question.
+    error: Option<anyhow::Error>,
+    /// The time since which every answer has said that the set is deleted.
+    gone_since: Option<Instant>,
+}
+
+impl SetState {
+    async fn refresh(&mut self, pod: &Pod) {
+        let answer = api::scale(pod).await;
+        let is_gone = match &answer {
+            Ok(_) => api::is_being_deleted(pod).await,
+            Err(error) => api::is_gone(error),
+        };
+        self.gone_since = is_gone.then(|| self.gone_since.unwrap_or_else(Instant::now));
+        self.size = answer.as_ref().map(|scale| scale.size).ok().or(self.size);
+        self.error = answer.err();
+    }
+
+    /// Whether the whole cluster stops, so that there is no quorum to keep.
+    fn is_ending(&self) -> bool {
+        self.size == Some(0) || self.gone_since.is_some_and(|since| since.elapsed() >= GONE_TIMEOUT)
     }
 }
 
@@ -99,6 +142,7 @@ const IF_SCALED_DOWN: &str = "If the StatefulSet was scaled down and loses its q
 impl Departure {
     /// A removal is refused while it would cost the quorum, or until other changes are complete.
     pub async fn leave(self, node: &Node) {
+        let mut set = SetState::default();
         loop {
             let Err(error) = node.leave().await else {
                 return tracing::info!("Left the cluster, because the StatefulSet was scaled down");
@@ -106,11 +150,8 @@ impl Departure {
             if Instant::now() >= self.deadline {
                 return tracing::error!(%error, "cannot leave the cluster. {IF_SCALED_DOWN}");
             }
-            let is_surplus = |size| self.pod.is_surplus(node.config().name.as_str(), size);
-            if api::scale(&self.pod)
-                .await
-                .map_or_else(|error| api::is_gone(&error), |it| !is_surplus(it.size))
-            {
+            set.refresh(&self.pod).await;
+            if set.is_ending() || set.size.is_some_and(|size| self.pod.ordinal < size) {
                 return tracing::info!("This node stays a member, because the StatefulSet has changed again");
             }
             sleep(POLL_INTERVAL).await;
@@ -123,16 +164,14 @@ fn grace_period() -> Duration {
     Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS).into())
 }
 
-fn api_timeout(pod: &Pod, voters: &[VoterState]) -> Duration {
+fn stagger(pod: &Pod, voters: &[VoterState]) -> Duration {
     let later = voters.iter().filter(|voter| voter.is_up && pod.ordinal_of(&voter.name) > Some(pod.ordinal));
-    API_TIMEOUT + later.map(|_| STAGGER).sum::<Duration>()
+    later.map(|_| STAGGER).sum()
 }
 
 /// `size` is `None` if the API has not told it.
 fn next_step(pod: &Pod, size: Option<u32>, voters: &[VoterState]) -> Step {
-    if size == Some(0) {
-        return Step::Stop;
-    }
+    debug_assert_ne!(size, Some(0), "a set without pods has no quorum to keep");
     let leaves = size.is_some_and(|size| pod.ordinal >= size);
     if !voters.iter().any(|voter| pod.ordinal_of(&voter.name) == Some(pod.ordinal)) {
         return if leaves { Step::Leave } else { Step::Stop };
@@ -229,7 +268,6 @@ mod tests {
         assert_eq!(step(2, Some(3), "--+"), Step::Stop, "the quorum is lost already");
         assert_eq!(step(1, Some(2), "++"), Step::Stop, "nothing could come back");
         assert_eq!(step(3, Some(4), "-++ "), Step::Stop, "a learner");
-        assert_eq!(step(2, Some(0), "-++"), Step::Stop, "the whole cluster stops");
     }
 
     #[test]
