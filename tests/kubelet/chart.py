@@ -39,7 +39,7 @@ def lifecycle() -> None:
         run("kubectl scale statefulset kv --replicas=3")
     with cluster.step("the first pod loses its volume"):
         cluster.lose_volume(0)
-    with cluster.step("all pods are deleted", may_fail=True):
+    with cluster.step("all pods are deleted"):
         run("kubectl delete pods -l app=kv")
 
     refused(f"helm template kv {CHART} --show-only templates/secret.yaml | kubectl apply -f -", "immutable")

@@ -151,7 +151,12 @@ def restores(tool: str) -> None:
     backup = {"claim": "backups", "every": "1d"}
     old = Release(tool, "old", replicas=1, backup=backup)
     file = eventually(lambda: run("kubectl exec deployment/old-backup -- ls /backups").strip())
-    old.apply(replicas=0, backup={})
+    # Helm itself refuses this one.
+    if tool == "template":
+        with old.cluster.step("a restore is asked of a running release", size=1, may_fail=True):
+            old.apply(restore=file)
+        assert "nothing was restored" in run("kubectl exec old-0 -- bellwether doctor || true")
+    old.apply(replicas=0, backup={}, restore="")
     run("kubectl delete deployment old-backup --ignore-not-found")
 
     release = Release(tool, replicas=1, backup=backup, restore=file)

@@ -169,6 +169,8 @@ pub struct StatefulSet {
     pub needed_size: Option<u32>,
     /// Kubernetes stops this pod, which goes on until these voters are back.
     pub stop_waits_for: Vec<String>,
+    /// The release asks for a restore, but this pod had data already.
+    pub has_ignored_restore: bool,
 }
 
 impl StatefulSet {

@@ -92,4 +92,5 @@ pub enum Cause {
     ClientErrors,
     KubernetesApi,
     DelayedStop,
+    IgnoredRestore,
 }

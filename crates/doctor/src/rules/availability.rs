@@ -69,17 +69,23 @@ fn silence_of(cluster: &Cluster<'_>, member: &Member) -> String {
 }
 
 pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
-    let finding = |member: &Member| Finding {
-        severity: if member.voter { Severity::Serious } else { Severity::Warning },
-        cause: Cause::MemberDown,
-        nodes: vec![member.node_id.clone()],
-        title: format!("{} is down.", member.node_id),
-        evidence: format!("{} {}", silence_of(cluster, member), why_unanswered(cluster, member)),
-        advice: format!(
-            "Start {}. If it is running, check its log, its network, and whether it gets CPU time.",
-            member.node_id
-        ),
-        command: cluster.command("status --watch"),
+    let finding = |member: &Member| {
+        let node = &member.node_id;
+        let (advice, command) = stateful_set::pod_down(cluster, node).unwrap_or_else(|| {
+            let advice = format!(
+                "Start {node}. If it is running, check its log, its network, and whether it gets CPU time."
+            );
+            (advice, cluster.command("status --watch"))
+        });
+        Finding {
+            severity: if member.voter { Severity::Serious } else { Severity::Warning },
+            cause: Cause::MemberDown,
+            nodes: vec![node.clone()],
+            title: format!("{node} is down."),
+            evidence: format!("{} {}", silence_of(cluster, member), why_unanswered(cluster, member)),
+            advice,
+            command,
+        }
     };
     let is_between_starts = |member: &Member| {
         cluster.views_of(member).any(|seen| seen.restarts > 0)
@@ -204,6 +210,10 @@ pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let why = facts.not_ready.as_ref()?;
         let is_learner = cluster.members.iter().any(|member| facts.is(member) && !member.voter);
+        let (advice, command) = stateful_set::pod_waits(facts).unwrap_or_else(|| {
+            let advice = "If this lasts, look the message up on the troubleshooting page.";
+            (advice.to_owned(), cluster.command("status --watch"))
+        });
         (!has_no_quorum && !is_explained(findings, &facts.node_id, &causes)).then(|| Finding {
             severity: match is_learner {
                 true => Severity::Note,
@@ -214,8 +224,8 @@ pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
             nodes: vec![facts.node_id.clone()],
             title: format!("{} is not ready.", facts.node_id),
             evidence: format!("It reports: {why}."),
-            advice: "If this lasts, look the message up on the troubleshooting page.".to_owned(),
-            command: cluster.command("status --watch"),
+            advice,
+            command,
         })
     };
     cluster.nodes.iter().filter_map(finding).collect()

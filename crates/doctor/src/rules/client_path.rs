@@ -11,7 +11,7 @@ const WARNING_SHARE: f64 = 0.8;
 const LASTING_SECONDS: usize = 3;
 /// Failures are over if so many seconds have had none, although they have had other responses.
 const CALM_SECONDS: usize = 3;
-/// Errors in so many of the last ten seconds come from a program, and not from a person who mistypes.
+/// Errors that go on for so many seconds come from a program, and not from a person who mistypes.
 const CLIENT_ERROR_SECONDS: usize = 6;
 
 pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
@@ -47,8 +47,9 @@ struct Run {
     count: u64,
     /// The responses of all kinds since the run began.
     of: u64,
-    /// The seconds that have had such a response.
+    /// The seconds that have had such a response, and those since the first one.
     seconds: usize,
+    age_seconds: usize,
 }
 
 impl Run {
@@ -73,6 +74,7 @@ impl Run {
             count: sum(kind),
             of,
             seconds: affected,
+            age_seconds: seconds.len(),
         })
     }
 
@@ -155,7 +157,7 @@ pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let run = Run::find(facts, |second| second.client_errors)?;
         let (node, last) = (&facts.node_id, facts.last_client_error.as_ref()?);
-        if run.seconds < CLIENT_ERROR_SECONDS {
+        if run.seconds < LASTING_SECONDS || run.age_seconds < CLIENT_ERROR_SECONDS {
             return None;
         }
 
@@ -163,11 +165,11 @@ pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
             last.address.as_ref().map(|address| format!(" came from {address} and")).unwrap_or_default();
         let advice = match last.status {
             401 => "Give that client a user and its present password.",
-            403 => {
-                "Compare the keys that this client uses with the roles of its user (`bellwether user get`)."
-            }
+            403 => "Compare the keys that this client uses with the roles of its user, whom `top` names.",
             410 => "That client asks for a revision that is compacted. It must read the present state again.",
-            _ => "That client's log has the error. After a restore or a change of passwords, restart it.",
+            _ => {
+                "That client's log has the error. With etcd's API, it may be a wrong password or a compacted revision."
+            }
         };
         Some(Finding {
             // One broken client must not make a busy cluster look degraded.

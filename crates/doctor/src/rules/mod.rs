@@ -54,6 +54,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(stateful_set::api_fails(cluster));
     findings.extend(stateful_set::delayed_stops(cluster));
+    findings.extend(stateful_set::ignored_restore(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));
     findings.extend(maintenance::continuous_backup(cluster));

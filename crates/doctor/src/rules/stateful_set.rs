@@ -5,6 +5,10 @@ use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
+/// Kubernetes updates no further pod while the last one that it has updated is not ready.
+const DELETE_FOR_UPDATE: &str =
+    "If an update is meant to repair it, delete that pod, which then gets the update first.";
+
 /// The advice and the command for a quorum that a scale-down has cost.
 pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
     let mut sets = cluster.nodes.iter().filter_map(|facts| facts.stateful_set.as_ref());
@@ -19,6 +23,19 @@ pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
         }
     };
     Some((advice, command))
+}
+
+/// The advice and the command for a member that is down, if it is a pod.
+pub fn pod_down(cluster: &Cluster<'_>, member: &str) -> Option<(String, String)> {
+    let set = cluster.nodes.iter().find_map(|facts| facts.stateful_set.as_ref())?;
+    let advice = format!("Find out why the pod {member} does not run. {DELETE_FOR_UPDATE}");
+    member.starts_with(&format!("{}-", set.name)).then(|| (advice, set.kubectl(&["describe", "pod", member])))
+}
+
+/// The advice and the command for a pod that has no cluster yet.
+pub fn pod_waits(facts: &Facts) -> Option<(String, String)> {
+    let set = facts.stateful_set.as_ref().filter(|_| facts.members.is_empty())?;
+    Some((format!("Check whether another pod fails. {DELETE_FOR_UPDATE}"), set.kubectl(&["get", "pods"])))
 }
 
 pub fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
@@ -56,12 +73,26 @@ pub fn delayed_stops(cluster: &Cluster<'_>) -> Vec<Finding> {
                 "It waits for {}, at most until its grace period is over.",
                 words::list(&set.stop_waits_for)
             ),
-            advice: format!(
-                "Find out why {first} is down. If an update is meant to repair it, delete its pod, which then \
-                 gets the update first."
-            ),
+            advice: format!("Find out why {first} is down. {DELETE_FOR_UPDATE}"),
             command: set.kubectl(&["describe", "pod", first]),
         })
     };
     cluster.nodes.iter().filter_map(finding).collect()
+}
+
+pub fn ignored_restore(cluster: &Cluster<'_>) -> Option<Finding> {
+    cluster.nodes.iter().find_map(|facts| {
+        let set = facts.stateful_set.as_ref().filter(|set| set.has_ignored_restore)?;
+        Some(Finding {
+            severity: Severity::Warning,
+            cause: Cause::IgnoredRestore,
+            nodes: vec![facts.node_id.clone()],
+            title: "The release asks for a restore, but nothing was restored.".to_owned(),
+            evidence: format!("{} had data already, and still has that.", facts.node_id),
+            advice: "Remove the value restore, and set replicas back. Then restore into a new release, or put keys \
+                     back with `bellwether revert --from`."
+                .to_owned(),
+            command: set.kubectl(&["logs", &facts.node_id, "--container", "restore"]),
+        })
+    })
 }

@@ -77,6 +77,7 @@ pub async fn follow(node: Node) {
     let Some(pod) = &node.config().pod else { return std::future::pending().await };
     node.update_stateful_set(|set| {
         set.name.clone_from(&pod.set);
+        set.has_ignored_restore = restore::is_ignored(node.config());
         set.namespace = api::namespace().unwrap_or_default();
     });
 

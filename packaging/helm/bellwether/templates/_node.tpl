@@ -10,6 +10,9 @@
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 - {name: BELLWETHER_FOLLOW_STATEFUL_SET, value: "true"}
 - {name: TERMINATION_GRACE_PERIOD_SECONDS, value: {{ include "bellwether.gracePeriod" . | quote }}}
+{{- if .Values.restore }}
+- {name: RESTORE_REQUESTED, value: "true"}
+{{- end }}
 - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
 # Probes and Prometheus have no certificate, so they need a port without TLS.
 - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}

@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 
 use bellwether_base::env::Disk;
 use bellwether_node::Node;
@@ -18,6 +18,16 @@ use super::NEEDS_API;
 use super::api::{self, Claim, Scale};
 
 const HAS_DATA: &str = "this pod has the data of a member, and starts with that";
+
+/// In the data directory, after a restore was asked of a running cluster.
+const IGNORED_FILE: &str = "restore-ignored";
+/// The chart sets it for as long as its value `restore` is set.
+const REQUEST_VARIABLE: &str = "RESTORE_REQUESTED";
+
+/// Whether the release asks for a restore that has not happened, and will not.
+pub fn is_ignored(config: &Config) -> bool {
+    std::env::var_os(REQUEST_VARIABLE).is_some() && config.data_dir.join(IGNORED_FILE).exists()
+}
 
 pub enum RestorePlan {
     Restore(RestoreRecord),
@@ -107,6 +117,10 @@ pub async fn plan_restore(
         return Ok(RestorePlan::Restore(record));
     };
 
+    if has_member && earlier == Earlier::Nothing {
+        // Only `doctor` would miss the file, and a member must start.
+        let _ = File::create(config.data_dir.join(IGNORED_FILE));
+    }
     // A crash may have come between the restore and its record. The next start tries again.
     if earlier != Earlier::SameSet {
         let _ = record.save();
@@ -121,17 +135,21 @@ fn reason_to_skip(
     has_member: bool,
     earlier: Earlier,
 ) -> anyhow::Result<Option<&'static str>> {
-    const IN_USE: &str = "may hold a cluster. To keep that, remove the value restore. To replace it, restore under another name";
+    let in_use = || {
+        let names: Vec<&str> = claims.iter().map(|claim| claim.name.as_str()).collect();
+        anyhow!(
+            "the claims {} may hold a cluster. To keep that, remove the value restore and delete this pod. To replace it, restore under another name",
+            names.join(", ")
+        )
+    };
     let other = claims.iter().find(|claim| claim.ordinal != pod.ordinal);
     let is_alone = scale.size <= 1 && other.is_none();
 
     if has_member {
         // A set that is installed on an old volume must not pass its data off as that of the backup.
-        let is_left_over = |claim: &&Claim| claim.ordinal == pod.ordinal && claim.created < scale.created;
-        return match claims.iter().find(is_left_over) {
-            Some(claim) if earlier == Earlier::Nothing => bail!("the claim {} {IN_USE}", claim.name),
-            _ => Ok(Some(HAS_DATA)),
-        };
+        let is_left_over = |claim: &Claim| claim.ordinal == pod.ordinal && claim.created < scale.created;
+        let is_unknown = earlier == Earlier::Nothing && claims.iter().any(is_left_over);
+        return if is_unknown { Err(in_use()) } else { Ok(Some(HAS_DATA)) };
     }
     match (earlier, other) {
         (Earlier::SameSet, _) if is_alone => bail!(
@@ -140,7 +158,7 @@ fn reason_to_skip(
         (Earlier::SameSet, _) | (Earlier::SameBackup, Some(_)) => {
             Ok(Some("this backup was restored before, so this pod joins the others"))
         }
-        (Earlier::Nothing, Some(claim)) => bail!("the claim {} {IN_USE}", claim.name),
+        (Earlier::Nothing, Some(_)) => Err(in_use()),
         (_, None) if !is_alone => {
             bail!("a restore needs a StatefulSet of one pod; add the others afterwards")
         }

@@ -23,11 +23,13 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 /// Each other pod waits this much longer than the next one, and so notices if that has ended.
 const STAGGER: Duration = Duration::from_secs(4);
+/// Pods that are deleted together decide in turn, the last one first. The next one needs this time to notice its end.
+const NOTICE_TIME: Duration = Duration::from_secs(1);
 /// A voter that has returned counts after this time, because one in a crash loop also answers for a moment.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// An API server that has just started may deny what it allows a moment later.
 const GONE_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -74,7 +76,8 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
         }
 
         let voters = node.voter_states();
-        let stagger = stagger(pod, &voters);
+        let later = later_voters(pod, &voters);
+        let stagger = STAGGER * later;
         let is_size_due = set.size.is_none() && began.elapsed() < API_TIMEOUT + stagger;
         let step = if is_size_due { Step::AwaitSize } else { next_step(pod, set.size, &voters) };
         if matches!(step, Step::AwaitReturn(_)) {
@@ -88,7 +91,7 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
                 announce(node, pod, &step);
                 return Some(Departure { pod: pod.clone(), deadline });
             }
-            Step::Stop if has_settled => {
+            Step::Stop if has_settled && began.elapsed() >= NOTICE_TIME * (later + 1) => {
                 if let Some(error) = set.error.filter(|_| set.size.is_none()) {
                     tracing::warn!("{error:#}. This node stays a member. {IF_SCALED_DOWN}");
                 }
@@ -164,9 +167,8 @@ fn grace_period() -> Duration {
     Duration::from_secs(seconds.unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS).into())
 }
 
-fn stagger(pod: &Pod, voters: &[VoterState]) -> Duration {
-    let later = voters.iter().filter(|voter| voter.is_up && pod.ordinal_of(&voter.name) > Some(pod.ordinal));
-    later.map(|_| STAGGER).sum()
+fn later_voters(pod: &Pod, voters: &[VoterState]) -> u32 {
+    voters.iter().map(|voter| u32::from(pod.ordinal_of(&voter.name) > Some(pod.ordinal))).sum()
 }
 
 /// `size` is `None` if the API has not told it.
