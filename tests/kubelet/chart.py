@@ -12,7 +12,19 @@ import sys
 from functools import partial
 
 import incidents
-from harness import ALL_OPTIONS, CHART, PASSWORD, SCRATCH, Cluster, create_claim, eventually, refused, run, signal, upgrade
+from harness import (
+    ALL_OPTIONS,
+    CHART,
+    PASSWORD,
+    SCRATCH,
+    Cluster,
+    create_claim,
+    eventually,
+    refused,
+    run,
+    signal,
+    upgrade,
+)
 
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
@@ -39,7 +51,8 @@ def lifecycle() -> None:
         run("kubectl scale statefulset kv --replicas=3")
     with cluster.step("the first pod loses its volume"):
         cluster.lose_volume(0)
-    with cluster.step("all pods are deleted"):
+    # Without a ready pod, the Service also leads to one that is just ending.
+    with cluster.step("all pods are deleted", may_fail=True):
         run("kubectl delete pods -l app=kv")
 
     refused(f"helm template kv {CHART} --show-only templates/secret.yaml | kubectl apply -f -", "immutable")

@@ -61,7 +61,9 @@ class Cluster:
             connection.connect()
             if self.is_secure:
                 trust = ssl.create_default_context(cafile=SCRATCH / "certs/ca.crt")
-                connection.sock = trust.wrap_socket(connection.sock, server_hostname=f"{self.name}.{self.namespace}.svc")
+                connection.sock = trust.wrap_socket(
+                    connection.sock, server_hostname=f"{self.name}.{self.namespace}.svc"
+                )
             if self.is_secure and password:
                 headers["Authorization"] = "Basic " + base64.b64encode(f"root:{password}".encode()).decode()
             connection.request(method, path, body, headers)

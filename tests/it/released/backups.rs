@@ -33,11 +33,10 @@ fn backups_of_released_versions_can_be_read() {
             for entry in keys {
                 let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };
                 let found = bellwether(&[&["get", &key, "--raw"], at].concat());
-                assert_eq!(
-                    found.stdout,
-                    decoded(&entry["value"]),
-                    "{commit}: {key} at {revision}: {found:?}"
-                );
+                // `--raw` prints a string without its quotes.
+                let stored = decoded(&entry["value"]);
+                let expected = serde_json::from_slice::<String>(&stored).map_or(stored, String::into_bytes);
+                assert_eq!(found.stdout, expected, "{commit}: {key} at {revision}: {found:?}");
             }
         }
     }

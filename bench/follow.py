@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how much throughput `snapshot save --follow` costs writers that saturate three nodes.
 
-Usage: bench/follow PROGRAM [CLUSTERS]
+Usage: bench/follow.py PROGRAM [CLUSTERS]
 
 The machine's speed drifts, so the writers run all the time, and the archiver runs in every other turn of a few
 seconds. A turn with the archiver begins when that has caught up, and is compared with the turns before and after it.
@@ -50,6 +50,10 @@ def cpu_seconds(pid: int) -> float:
     return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
+def bytes_in(directory: pathlib.Path) -> int:
+    return sum(path.stat().st_size for path in directory.rglob("*"))
+
+
 def writes_per_second(url: str) -> float:
     first, began = status(url)["revision"], time.monotonic()
     time.sleep(TURN_SECONDS)
@@ -69,7 +73,7 @@ def measure(program: str, place: pathlib.Path) -> Iterator[tuple[float, float, f
 
         archiver = (program, "snapshot", "save", "--follow", place / "backups", endpoints)
         with running(*archiver):
-            eventually(lambda: any((place / "backups").glob("*.db.zst")))
+            eventually(lambda: any((place / "backups").rglob("*.db.zst")))
             processes.enter_context(running(program, "bench", "put", "--clients=64", "--duration=1h", endpoints))
             writes_per_second(urls[0])
 
@@ -77,9 +81,10 @@ def measure(program: str, place: pathlib.Path) -> Iterator[tuple[float, float, f
         for _ in range(TURNS_PER_CLUSTER):
             with running(*archiver) as process:
                 time.sleep(CATCH_UP_SECONDS)
-                used = cpu_seconds(process.pid)
+                used, saved = cpu_seconds(process.pid), bytes_in(place / "backups")
                 followed = writes_per_second(urls[0])
                 share = (cpu_seconds(process.pid) - used) / TURN_SECONDS / len(os.sched_getaffinity(0))
+                assert bytes_in(place / "backups") > saved, "the archiver does not follow"
             after = writes_per_second(urls[0])
             yield (before + after) / 2, followed, share
             before = after
