@@ -30,6 +30,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// An API server that has just started may deny what it allows a moment later.
 const GONE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A wait may last for minutes, and the API may be busy already.
+const API_INTERVAL: Duration = Duration::from_secs(1);
+const IF_SCALED_DOWN: &str = "If the StatefulSet was scaled down and loses its quorum now, scale it up again";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -69,6 +72,7 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
     let mut set = SetState::default();
     let mut announced = Step::Stop;
     let mut last_absence: Option<Instant> = None;
+
     loop {
         set.refresh(pod).await;
         if set.is_ending() {
@@ -84,6 +88,7 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
             last_absence = Some(Instant::now());
         }
 
+        // The step is taken only if it has held for a while. Until then, the log says what is missing.
         let is_late = Instant::now() >= deadline;
         let has_settled = is_late || last_absence.is_none_or(|at| at.elapsed() >= SETTLE_TIME + stagger);
         match step {
@@ -120,10 +125,16 @@ struct SetState {
     error: Option<anyhow::Error>,
     /// The time since which every answer has said that the set is deleted.
     gone_since: Option<Instant>,
+    asked_at: Option<Instant>,
 }
 
 impl SetState {
     async fn refresh(&mut self, pod: &Pod) {
+        if self.asked_at.is_some_and(|at| at.elapsed() < API_INTERVAL) {
+            return;
+        }
+        self.asked_at = Some(Instant::now());
+
         let answer = api::scale(pod).await;
         let is_gone = match &answer {
             Ok(_) => api::is_being_deleted(pod).await,
@@ -139,8 +150,6 @@ impl SetState {
         self.size == Some(0) || self.gone_since.is_some_and(|since| since.elapsed() >= GONE_TIMEOUT)
     }
 }
-
-const IF_SCALED_DOWN: &str = "If the StatefulSet was scaled down and loses its quorum now, scale it up again";
 
 impl Departure {
     /// A removal is refused while it would cost the quorum, or until other changes are complete.
