@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use bellwether_base::proto::data::{Identity, Peers};
+use prost::Message;
 use serde_json::json;
 
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
@@ -54,6 +56,27 @@ async fn comes_back_empty(cluster: &Cluster, i: usize) {
     cluster.wait_equal_hashes().await;
 }
 
+/// Waits until `witness` has recorded the present boot of `member`, because a start does not wait for a slow member.
+/// The file also changes for other reasons, such as a member that stops.
+async fn wait_met(cluster: &Cluster, witness: usize, member: usize) {
+    const HEADER_BYTES: usize = 20;
+    let body = |node: usize, file: &str| {
+        let bytes = std::fs::read(cluster.data_dir(node).join(file)).map_err(|error| error.to_string())?;
+        Ok::<_, String>(bytes[HEADER_BYTES..].to_vec())
+    };
+    eventually(PATIENCE, || async {
+        let identity = Identity::decode(&*body(member, "identity")?).expect("an identity");
+        let peers = Peers::decode(&*body(witness, "peers")?).expect("peers");
+        peers
+            .runs
+            .iter()
+            .any(|run| Some(&run.nonce) == identity.nonces.last())
+            .then_some(())
+            .ok_or(format!("{peers:?}"))
+    })
+    .await;
+}
+
 /// The leader, and the two other nodes.
 async fn roles(cluster: &Cluster) -> [usize; 3] {
     let leader = cluster.wait_leader().await;
@@ -69,11 +92,8 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     let copy = keep_copy(&cluster, restored);
     let leader = cluster.wait_leader_among(&others(restored)).await;
     let witness = 3 - restored - leader;
-    let met = || std::fs::read(cluster.data_dir(witness).join("peers")).ok();
-    let met_before = met();
     cluster.start(restored).await;
-    // A start does not wait for a member that is slow.
-    eventually(PATIENCE, || async { (met() != met_before).then_some(()).ok_or("not met".to_owned()) }).await;
+    wait_met(&cluster, witness, restored).await;
     cluster.kill9(witness);
     write(&cluster, leader).await;
 
@@ -82,7 +102,7 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
     cluster.start(witness).await;
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    assert!(cluster.told(restored, "put back to an older one"));
+    cluster.wait_told(restored, "put back to an older one").await;
 
     // It stays out of consensus while nobody who knows better is running.
     cluster.kill9(witness);
@@ -176,14 +196,9 @@ async fn a_copy_that_is_refused_late_takes_its_registration_back() {
     let (dir, original) = (cluster.data_dir(cloned), cluster.data_dir(cloned).with_extension("original"));
     std::fs::rename(&dir, &original).expect("moved");
     copy_dir(&copy, &dir);
-    let peers = || std::fs::read(cluster.data_dir(unaware).join("peers")).expect("a file");
     cluster.start(unaware).await;
-    let before = peers();
     cluster.start(cloned).await;
-    eventually(PATIENCE, || async {
-        if peers() == before { Err("not recorded".to_owned()) } else { Ok(()) }
-    })
-    .await;
+    wait_met(&cluster, unaware, cloned).await;
 
     // Two members are no majority, so the copy cannot promise anything before this one refuses it.
     cluster.start(0).await;
@@ -241,7 +256,7 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
     put_back(&cluster, restored, &copy);
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    assert!(cluster.told(restored, "but it acknowledged entry"));
+    cluster.wait_told(restored, "but it acknowledged entry").await;
 
     cluster.start(other).await;
     assert_eq!(cluster.wait_exit(restored).await, Some(1));
