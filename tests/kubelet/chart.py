@@ -76,7 +76,7 @@ def lifecycle() -> None:
         refused(f"helm upgrade kv {CHART} --reuse-values --force-conflicts --set replicas=2", "no quorum")
         signal(1, "CONT")
 
-    run("helm uninstall kv && kubectl wait --for=delete pods -l app=kv --timeout=60s")
+    run("helm uninstall kv && kubectl wait --for=delete pods -l app=kv --timeout=90s")
     run(f"helm install other {CHART} --set name=kv --wait")
     assert run(secret) == generated and not cluster.lost(3)
 

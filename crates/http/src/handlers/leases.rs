@@ -117,7 +117,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let lease = in_path(request)?;
     let (revision, state) =
         request.session.lease(lease.0, true, request.long_reads(), request.timeout()).await?;
-    let state = state.ok_or(Error::Refused(Refusal::LeaseNotFound))?;
+    let state = state.ok_or_else(|| ApiError::from(Error::Refused(Refusal::LeaseNotFound)).by_design())?;
 
     let LeaseState { left_s: remaining, ttl_s: ttl, keys } = &state;
     let keys = keys.iter().map(|key| value::show_key(key).0).collect();

@@ -69,6 +69,14 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
         config.peers = pod.peers(last.saturating_add(1).min(MAX_SIZE));
         config.joins = true;
     }
+
+    // An empty cluster must not take the place of a restore that was skipped.
+    if !config.joins && restore::is_requested() {
+        tracing::info!(
+            "This pod can only join a cluster, because the release is being restored. If no other pod has data, delete the first pod"
+        );
+        config.joins = true;
+    }
     Ok(())
 }
 

@@ -42,11 +42,9 @@ pub struct Claim {
     pub created: String,
 }
 
-/// Whether the API has said that the set or this pod's account does not exist. An uninstall deletes both. A missing
-/// permission says nothing about the set.
-pub fn is_gone(error: &anyhow::Error) -> bool {
-    let gone = [StatusCode::UNAUTHORIZED, StatusCode::NOT_FOUND];
-    error.downcast_ref::<Refusal>().is_some_and(|refusal| gone.iter().any(|status| *status == refusal.status))
+/// The status with which the API has refused a question, if it has answered at all.
+pub fn refusal_status(error: &anyhow::Error) -> Option<StatusCode> {
+    StatusCode::from_u16(error.downcast_ref::<Refusal>()?.status).ok()
 }
 
 /// Whether the set only waits for its pods to end. The role of an earlier chart does not allow this question.

@@ -1,8 +1,8 @@
 //! Makes the restore in a pod's init container happen once, although that runs at each start of each pod.
 //!
 //! A rollback or a repeated apply brings the init container back long after the restore, perhaps together with an empty
-//! volume. So the record lies beside the backups. It has a line for each restore under this name, with the UID of the
-//! StatefulSet and the backup.
+//! volume. So the record lies beside the backups. Each line has the UID of a StatefulSet of this name, and then `begun`,
+//! `ignored`, or the backup that it has restored.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -24,9 +24,16 @@ const IGNORED_FILE: &str = "restore-ignored";
 /// The chart sets it for as long as its value `restore` is set.
 const REQUEST_VARIABLE: &str = "RESTORE_REQUESTED";
 
+const BEGUN: &str = "begun";
+const IGNORED: &str = "ignored";
+
+pub fn is_requested() -> bool {
+    std::env::var_os(REQUEST_VARIABLE).is_some()
+}
+
 /// Whether the release asks for a restore that has not happened, and will not.
 pub fn is_ignored(config: &Config) -> bool {
-    std::env::var_os(REQUEST_VARIABLE).is_some() && config.data_dir.join(IGNORED_FILE).exists()
+    is_requested() && config.data_dir.join(IGNORED_FILE).exists()
 }
 
 pub enum RestorePlan {
@@ -35,16 +42,17 @@ pub enum RestorePlan {
     Skip(&'static str),
 }
 
-/// The line that says that a StatefulSet has had its restore, and the open file for it.
+/// The open record, for one StatefulSet and one backup.
 pub struct RestoreRecord {
     path: PathBuf,
     file: File,
-    line: String,
+    uid: String,
+    backup: String,
+    lines: String,
 }
 
 impl RestoreRecord {
-    /// Also returns the earlier lines.
-    fn open(path: PathBuf, line: String) -> anyhow::Result<(Self, String)> {
+    fn open(path: PathBuf, uid: &str, backup: &str) -> anyhow::Result<Self> {
         let open = || -> io::Result<(File, String)> {
             let mut file = OpenOptions::new().read(true).append(true).create(true).open(&path)?;
             let mut lines = String::new();
@@ -53,15 +61,39 @@ impl RestoreRecord {
         };
         let (file, lines) =
             open().with_context(|| format!("cannot record a restore in {}", path.display()))?;
-        Ok((Self { path, file, line }, lines))
+        Ok(Self { path, file, uid: uid.to_owned(), backup: backup.to_owned(), lines })
     }
 
-    pub fn save(mut self) -> anyhow::Result<()> {
-        let saved = writeln!(self.file, "{}", self.line).and_then(|()| self.file.sync_all());
+    /// Says that the restore is complete.
+    pub fn save(self) -> anyhow::Result<()> {
+        self.append(&self.backup)
+    }
+
+    fn append(&self, event: &str) -> anyhow::Result<()> {
+        let line = format!("{} {event}\n", self.uid);
+        let saved = (&self.file).write_all(line.as_bytes()).and_then(|()| self.file.sync_all());
         saved.with_context(|| format!("cannot record the restore in {}", self.path.display()))?;
         // Some network shares cannot sync a directory, and write it through instead.
         let _ = self.path.parent().map(|directory| File::open(directory)?.sync_all());
         Ok(())
+    }
+
+    fn has_begun(&self) -> bool {
+        self.events().any(|event| event == (&self.uid, BEGUN))
+    }
+
+    fn earlier(&self) -> Earlier {
+        if self.events().any(|(uid, event)| uid == self.uid && event != BEGUN) {
+            Earlier::SameSet
+        } else if self.events().any(|(_, event)| event == self.backup) {
+            Earlier::SameBackup
+        } else {
+            Earlier::Nothing
+        }
+    }
+
+    fn events(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.lines.lines().filter_map(|line| line.split_once(' '))
     }
 }
 
@@ -96,34 +128,34 @@ pub async fn plan_restore(
         };
         let (claims, scale) = api::retry(ask).await.context(NEEDS_API)?;
         let path = records.join(format!(".restored-{}.{}", pod.set, api::namespace()?));
-        let (record, lines) = RestoreRecord::open(path, format!("{} {backup}", scale.uid))?;
-        anyhow::Ok((claims, scale, record, lines))
+        let record = RestoreRecord::open(path, &scale.uid, backup)?;
+        anyhow::Ok((claims, scale, record))
     };
-    let (claims, scale, record, lines) = match look_up.await {
+    let (claims, scale, record) = match look_up.await {
         Ok(found) => found,
         Err(_) if has_member => return Ok(RestorePlan::Skip(HAS_DATA)),
         Err(error) => return Err(error),
     };
 
-    let restores: Vec<_> = lines.lines().filter_map(|line| line.split_once(' ')).collect();
-    let earlier = if restores.iter().any(|(uid, _)| *uid == scale.uid) {
-        Earlier::SameSet
-    } else if restores.iter().any(|(_, restored)| *restored == backup) {
-        Earlier::SameBackup
-    } else {
-        Earlier::Nothing
-    };
+    // A crash has come between the restore and its record. If this fails, too, the next start tries again.
+    let earlier = record.earlier();
+    if has_member && earlier != Earlier::SameSet && record.has_begun() {
+        let _ = record.save();
+        return Ok(RestorePlan::Skip(HAS_DATA));
+    }
+
     let Some(why) = reason_to_skip(pod, &scale, &claims, has_member, earlier)? else {
+        // A share that is full must stop the restore now, or nothing would keep it from being repeated.
+        if !record.has_begun() {
+            record.append(BEGUN)?;
+        }
         return Ok(RestorePlan::Restore(record));
     };
 
-    if has_member && earlier == Earlier::Nothing {
-        // Only `doctor` would miss the file, and a member must start.
+    // A member starts even if this cannot be noted.
+    if has_member && earlier != Earlier::SameSet {
         let _ = File::create(config.data_dir.join(IGNORED_FILE));
-    }
-    // A crash may have come between the restore and its record. The next start tries again.
-    if earlier != Earlier::SameSet {
-        let _ = record.save();
+        let _ = record.append(IGNORED);
     }
     Ok(RestorePlan::Skip(why))
 }
@@ -156,7 +188,7 @@ fn reason_to_skip(
             "this StatefulSet has restored a backup before, and its only pod has lost its volume since. To restore again, uninstall the release, delete its claim, and install it anew"
         ),
         (Earlier::SameSet, _) | (Earlier::SameBackup, Some(_)) => {
-            Ok(Some("this backup was restored before, so this pod joins the others"))
+            Ok(Some("other claims may hold the restored cluster, so this pod joins that"))
         }
         (Earlier::Nothing, Some(_)) => Err(in_use()),
         (_, None) if !is_alone => {

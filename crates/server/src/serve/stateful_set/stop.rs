@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use http::StatusCode;
 use tokio::signal::ctrl_c;
 use tokio::time::{Instant, sleep};
 
@@ -29,6 +30,9 @@ const NOTICE_TIME: Duration = Duration::from_secs(1);
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// An API server that has just started may deny what it allows a moment later.
 const GONE_TIMEOUT: Duration = Duration::from_secs(3);
+/// An uninstall deletes the pod's account, so the API no longer says that the set is gone, too. But a token is also
+/// rejected while the API server's keys change.
+const UNAUTHORIZED_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A wait may last for minutes, and the API may be busy already.
 const API_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,6 +80,9 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
     loop {
         set.refresh(pod).await;
         if set.is_ending() {
+            if let Some(error) = set.error {
+                tracing::info!("{error:#}, so it seems to be deleted. {IF_SCALED_DOWN}");
+            }
             return None;
         }
 
@@ -123,8 +130,8 @@ struct SetState {
     size: Option<u32>,
     /// That of the last question.
     error: Option<anyhow::Error>,
-    /// The time since which every answer has said that the set is deleted.
-    gone_since: Option<Instant>,
+    /// The time from which the set counts as deleted, if every answer until then says so.
+    gone_at: Option<Instant>,
     asked_at: Option<Instant>,
 }
 
@@ -136,18 +143,21 @@ impl SetState {
         self.asked_at = Some(Instant::now());
 
         let answer = api::scale(pod).await;
-        let is_gone = match &answer {
-            Ok(_) => api::is_being_deleted(pod).await,
-            Err(error) => api::is_gone(error),
+        let timeout = match answer.as_ref().map_err(api::refusal_status) {
+            Ok(_) => api::is_being_deleted(pod).await.then_some(GONE_TIMEOUT),
+            Err(Some(StatusCode::NOT_FOUND)) => Some(GONE_TIMEOUT),
+            Err(Some(StatusCode::UNAUTHORIZED)) => Some(UNAUTHORIZED_TIMEOUT),
+            // A missing permission says nothing about the set.
+            Err(_) => None,
         };
-        self.gone_since = is_gone.then(|| self.gone_since.unwrap_or_else(Instant::now));
+        self.gone_at = timeout.map(|timeout| self.gone_at.unwrap_or_else(|| Instant::now() + timeout));
         self.size = answer.as_ref().map(|scale| scale.size).ok().or(self.size);
         self.error = answer.err();
     }
 
     /// Whether the whole cluster stops, so that there is no quorum to keep.
     fn is_ending(&self) -> bool {
-        self.size == Some(0) || self.gone_since.is_some_and(|since| since.elapsed() >= GONE_TIMEOUT)
+        self.size == Some(0) || self.gone_at.is_some_and(|at| Instant::now() >= at)
     }
 }
 
