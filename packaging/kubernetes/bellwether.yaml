@@ -46,6 +46,8 @@ metadata:
     app.kubernetes.io/version: 0.4.0
 rules:
   - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
+  # In a namespace that is being deleted, no pod returns, so none waits for another. This allows only its own.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---

@@ -226,8 +226,9 @@ def main() -> None:
             print(run("kubectl get pods,pvc; kubectl events --types=Warning | tail -n 20"))
             print(f"FAILED  {name}; the logs are in {SCRATCH}. Run it alone: tests/kubelet/run {name}")
             raise
+        # No pod may wait for its grace period here.
+        run(f"kubectl delete namespace {namespace} --timeout=120s")
         print(f"ok      {name}")
-        run(f"kubectl delete namespace {namespace} --wait=false")
     print(f"kubelet: {len(chosen)} passed, 0 failed")
 
 

@@ -11,6 +11,8 @@ metadata:
   {{- include "bellwether.metadata" (dict "root" . "name" $name) | nindent 2 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [{{ $name }}], verbs: [get]}
+  # In a namespace that is being deleted, no pod returns, so none waits for another. This allows only its own.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
   # An empty pod founds no cluster while the volume of a pod that does not run may hold one.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
 ---

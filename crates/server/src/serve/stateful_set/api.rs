@@ -47,10 +47,13 @@ pub fn refusal_status(error: &anyhow::Error) -> Option<StatusCode> {
     StatusCode::from_u16(error.downcast_ref::<Refusal>()?.status).ok()
 }
 
-/// Whether the set only waits for its pods to end. The role of an earlier chart does not allow this question.
+/// Whether the set or its namespace only waits for the pods to end. The role of an earlier chart does not allow these
+/// questions.
 pub async fn is_being_deleted(pod: &Pod) -> bool {
-    let set = get("apis/apps/v1", &format!("statefulsets/{}", pod.set), "StatefulSet").await;
-    set.is_ok_and(|set| !metadata(&set, "deletionTimestamp").is_empty())
+    let set = format!("statefulsets/{}", pod.set);
+    let (set, namespace) =
+        tokio::join!(get("apis/apps/v1", &set, "StatefulSet"), get("api/v1", "", "Namespace"));
+    [set, namespace].iter().flatten().any(|object| !metadata(object, "deletionTimestamp").is_empty())
 }
 
 pub fn namespace() -> anyhow::Result<String> {
@@ -105,7 +108,8 @@ fn read_account(file: &str) -> anyhow::Result<String> {
     text.map(|text| text.trim().to_owned()).with_context(|| format!("cannot read {ACCOUNT}/{file}"))
 }
 
-/// Asks the API once. The kubelet replaces the token every hour, so the files are read each time.
+/// Asks the API once; an empty `resource` is the namespace itself. The kubelet replaces the token every hour, so the
+/// files are read each time.
 async fn get(group: &str, resource: &str, kind: &str) -> anyhow::Result<Value> {
     let variable =
         |name: &str| std::env::var(name).with_context(|| format!("{name} is not set, so this is no pod"));
@@ -120,7 +124,8 @@ async fn get(group: &str, resource: &str, kind: &str) -> anyhow::Result<Value> {
     let client = Client::with([&url], Some(&Login::Token(read_account("token")?)), &tls)?;
 
     let path = format!("/{group}/namespaces/{}/{resource}", namespace()?);
-    let answer = timeout(REQUEST_TIMEOUT, client.exchange(&url, Method::GET, &path, String::new())).await;
+    let path = path.trim_end_matches('/');
+    let answer = timeout(REQUEST_TIMEOUT, client.exchange(&url, Method::GET, path, String::new())).await;
     let (status, text) = answer.with_context(|| format!("{url} did not answer"))??;
     let answer: Value = serde_json::from_str(&text).unwrap_or_default();
     if status != 200 || answer["kind"] != kind {
