@@ -227,7 +227,8 @@ def main() -> None:
             print(f"FAILED  {name}; the logs are in {SCRATCH}. Run it alone: tests/kubelet/run {name}")
             raise
         # No pod may wait for its grace period here.
-        run(f"kubectl delete namespace {namespace} --timeout=120s")
+        run(f"kubectl delete namespace {namespace} --wait=false")
+        eventually(lambda: not run("kubectl get pods --output name"), seconds=60)
         print(f"ok      {name}")
     print(f"kubelet: {len(chosen)} passed, 0 failed")
 

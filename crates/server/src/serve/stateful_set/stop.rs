@@ -144,7 +144,7 @@ impl SetState {
 
         let answer = api::scale(pod).await;
         let timeout = match answer.as_ref().map_err(api::refusal_status) {
-            Ok(_) => api::is_being_deleted(pod).await.then_some(GONE_TIMEOUT),
+            Ok(_) => api::is_being_deleted(pod).await.then_some(Duration::ZERO),
             Err(Some(StatusCode::NOT_FOUND)) => Some(GONE_TIMEOUT),
             Err(Some(StatusCode::UNAUTHORIZED)) => Some(UNAUTHORIZED_TIMEOUT),
             // A missing permission says nothing about the set.
