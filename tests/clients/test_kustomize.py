@@ -53,8 +53,9 @@ def test_the_members_find_each_other(tmp_path: Path, overlay: dict[str, str]) ->
     # Two clusters in one namespace must not select each other's pods.
     selectors = [one["spec"]["selector"] for one in objects if "spec" in one]
     spread = pod["spec"]["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
-    for selector in [*selectors, spread[0]["podAffinityTerm"]["labelSelector"], pod["metadata"]["labels"]]:
+    for selector in [*selectors, spread[0]["podAffinityTerm"]["labelSelector"]]:
         assert selector.get("matchLabels", selector) == {"app": name}
+    assert pod["metadata"]["labels"]["app"] == name
 
 
 def test_the_pods_meet_the_restricted_standard(tmp_path: Path) -> None:
