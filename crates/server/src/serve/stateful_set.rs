@@ -57,8 +57,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
     }
 
     // A pod beyond the size cannot answer, but its volume may hold a member of a stopped cluster.
-    let ask = || async { api::claims(pod, &api::scale(pod).await?).await };
-    let mut claims = api::retry(ask).await.context(NEEDS_API)?;
+    let (_, mut claims) = api::retry(|| api::scale_and_claims(pod)).await.context(NEEDS_API)?;
     claims.retain(|claim| claim.ordinal >= scale.size);
     if let Some(last) = claims.iter().map(|claim| claim.ordinal).max() {
         tracing::info!(
@@ -104,9 +103,8 @@ pub async fn follow(node: Node) {
                 if failures == LASTING_FAILURES {
                     tracing::warn!("{error:#}. A scale-down could now cost the quorum");
                 }
-                let lasting = (failures >= LASTING_FAILURES).then(|| format!("{error:#}"));
-                if lasting.is_some() {
-                    node.update_stateful_set(|set| set.api_error = lasting);
+                if failures >= LASTING_FAILURES {
+                    node.update_stateful_set(|set| set.api_error = Some(format!("{error:#}")));
                     note_missing_pods(&node, pod, None);
                 }
             }
@@ -119,13 +117,13 @@ pub async fn follow(node: Node) {
 /// is unknown, any pod after this one may be such a voter.
 fn note_missing_pods(node: &Node, pod: &Pod, size: Option<u32>) {
     let voters = node.voter_states();
-    let has_quorum = voters.iter().filter(|voter| voter.is_up).count() > voters.len() / 2;
     let is_missing = |voter: &VoterState| {
         !voter.is_up && pod.is_surplus(&voter.name, size.unwrap_or(pod.ordinal.saturating_add(1)))
     };
     let last = voters.iter().filter_map(|voter| pod.ordinal_of(&voter.name)).max();
-    let needed =
-        last.filter(|_| !has_quorum && voters.iter().any(is_missing)).map(|last| last.saturating_add(1));
+    let needed = last
+        .filter(|_| !has_quorum(&voters) && voters.iter().any(is_missing))
+        .map(|last| last.saturating_add(1));
 
     node.update_stateful_set(|set| {
         let is_news = std::mem::replace(&mut set.needed_size, needed) != needed;
@@ -135,6 +133,14 @@ fn note_missing_pods(node: &Node, pod: &Pod, size: Option<u32>) {
             );
         }
     });
+}
+
+fn has_quorum(voters: &[VoterState]) -> bool {
+    is_majority(voters.iter().filter(|voter| voter.is_up).count(), voters.len())
+}
+
+fn is_majority(count: usize, of: usize) -> bool {
+    count > of / 2
 }
 
 /// Has an effect only on the leader.

@@ -72,8 +72,9 @@ pub async fn scale(pod: &Pod) -> anyhow::Result<Scale> {
     })
 }
 
-/// The claims of all pods that the set has or has had. They have the labels that the set selects.
-pub async fn claims(pod: &Pod, scale: &Scale) -> anyhow::Result<Vec<Claim>> {
+/// The claims are those of all pods that the set has or has had. They have the labels that the set selects.
+pub async fn scale_and_claims(pod: &Pod) -> anyhow::Result<(Scale, Vec<Claim>)> {
+    let scale = scale(pod).await?;
     let selector = scale.selector.as_deref().context("the StatefulSet has no selector")?;
     let selector = encode_key(selector).map_err(anyhow::Error::msg)?;
     let resource = format!("persistentvolumeclaims?labelSelector={selector}");
@@ -85,7 +86,7 @@ pub async fn claims(pod: &Pod, scale: &Scale) -> anyhow::Result<Vec<Claim>> {
         let ordinal = name.match_indices('-').find_map(|(at, _)| pod.ordinal_of(&name[at + 1..]))?;
         Some(Claim { name, ordinal, created: metadata(item, "creationTimestamp") })
     });
-    Ok(claims.collect())
+    Ok((scale, claims.collect()))
 }
 
 /// Repeats a question for as long as a start may wait.

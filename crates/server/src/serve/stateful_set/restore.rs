@@ -122,11 +122,7 @@ pub async fn plan_restore(
     // A member must start without the API and without the record. A restore needs both.
     let has_member = Node::has_member(disk);
     let look_up = async {
-        let ask = || async {
-            let scale = api::scale(pod).await?;
-            anyhow::Ok((api::claims(pod, &scale).await?, scale))
-        };
-        let (claims, scale) = api::retry(ask).await.context(NEEDS_API)?;
+        let (scale, claims) = api::retry(|| api::scale_and_claims(pod)).await.context(NEEDS_API)?;
         let path = records.join(format!(".restored-{}.{}", pod.set, api::namespace()?));
         let record = RestoreRecord::open(path, &scale.uid, backup)?;
         anyhow::Ok((claims, scale, record))

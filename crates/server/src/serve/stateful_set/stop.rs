@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use bellwether_node::config::Pod;
 use bellwether_node::{Node, VoterState};
 
-use super::api;
+use super::{api, has_quorum, is_majority};
 
 /// The pod's `terminationGracePeriodSeconds`, which the downward API does not offer. Earlier manifests have 45.
 const GRACE_PERIOD_VARIABLE: &str = "TERMINATION_GRACE_PERIOD_SECONDS";
@@ -201,7 +201,7 @@ fn next_step(pod: &Pod, size: Option<u32>, voters: &[VoterState]) -> Step {
     let is_surplus = |voter: &VoterState| size.is_some_and(|size| pod.is_surplus(&voter.name, size));
     let up = voters.iter().filter(|voter| voter.is_up).count();
     let down = names(voters, |voter| !voter.is_up);
-    let has_quorum = is_majority(up, voters.len());
+    let has_quorum = has_quorum(voters);
 
     // A removal needs a quorum before it, and the remaining voters must be one afterwards.
     if leaves {
@@ -228,10 +228,6 @@ fn next_step(pod: &Pod, size: Option<u32>, voters: &[VoterState]) -> Step {
         // One or two voters cannot be restarted without a pause.
         Step::Stop
     }
-}
-
-fn is_majority(count: usize, of: usize) -> bool {
-    count > of / 2
 }
 
 fn names(voters: &[VoterState], is_wanted: impl Fn(&VoterState) -> bool) -> Vec<String> {
