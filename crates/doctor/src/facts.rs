@@ -157,7 +157,7 @@ pub struct Facts {
     pub stateful_set: Option<StatefulSet>,
 }
 
-/// What a pod knows about its StatefulSet.
+/// The StatefulSet of a pod, as that pod sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StatefulSet {

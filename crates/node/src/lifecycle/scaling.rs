@@ -56,7 +56,7 @@ impl Node {
         silent.map(|member| (member.id, member.name)).collect()
     }
 
-    /// All voters, including this node if it is one. There are none before it has a cluster.
+    /// All voters, including this node if it is one. The list is empty until it has a cluster.
     pub fn voter_states(&self) -> Vec<VoterState> {
         let Some(running) = self.shared.running.get() else { return Vec::new() };
         let consensus = &running.consensus;

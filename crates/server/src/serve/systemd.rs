@@ -61,7 +61,7 @@ impl Notifier {
                 _ => {}
             }
 
-            // A refill may take hours, and would begin anew after each timeout. A node that is stuck still times out.
+            // A refill may take hours, and would start again after each timeout. A node that is stuck still times out.
             let now = node.catch_up_progress();
             let installs =
                 node.metrics().counts.snapshots_installing.get() > 0 && node.disk_stalled_for() < EXTENSION;

@@ -97,7 +97,7 @@ impl RestoreRecord {
     }
 }
 
-/// What the record says about earlier restores under this name.
+/// The earlier restores under this name, according to the record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Earlier {
     Nothing,

@@ -124,7 +124,7 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
     }
 }
 
-/// What the API has told about the StatefulSet since the stop began.
+/// The API's answers about the StatefulSet since the stop began.
 #[derive(Default)]
 struct SetState {
     size: Option<u32>,
