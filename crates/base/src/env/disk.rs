@@ -14,7 +14,7 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use super::blocks::are_blocks;
-use super::platform;
+use super::{FileLock, platform};
 
 #[allow(clippy::len_without_is_empty, reason = "asking a file for its length can fail")]
 pub trait File: Send + Sync + Debug {
@@ -151,8 +151,7 @@ pub struct RealDisk {
     /// The mode of new files, which is that of the lock file. So a new directory is private, and one that others
     /// may read stays readable.
     file_mode: u32,
-    /// Holds the lock, which the kernel releases when the process ends, however it ends.
-    lock: std::fs::File,
+    lock: FileLock,
     /// The directory itself. While it is open, no other one gets its id.
     opened_root: std::fs::File,
 }
@@ -165,9 +164,9 @@ impl RealDisk {
         let mut options = std::fs::OpenOptions::new();
         let lock = options.write(true).create(true).truncate(true).mode(PRIVATE_FILE).open(&path);
         let lock = lock.map_err(cannot("create", &path))?;
-        lock.try_lock().map_err(|error| not_locked(root, error))?;
+        let lock = FileLock::exclusive(lock).map_err(|error| not_locked(root, error))?;
 
-        let file_mode = lock.metadata().map_err(cannot("read", &path))?.mode() & 0o666 | PRIVATE_FILE;
+        let file_mode = lock.file().metadata().map_err(cannot("read", &path))?.mode() & 0o666 | PRIVATE_FILE;
         let opened_root = std::fs::File::open(root).map_err(cannot("open", root))?;
         Ok(Self { root: root.to_owned(), file_mode, lock, opened_root })
     }
@@ -183,7 +182,7 @@ impl RealDisk {
         // People delete lock files, and that alone takes no data away.
         match is_gone
             || leads_elsewhere(&self.root, &self.opened_root)
-            || leads_elsewhere(&self.root.join(LOCK_FILE), &self.lock)
+            || leads_elsewhere(&self.root.join(LOCK_FILE), self.lock.file())
         {
             true => Err(io::Error::other(displaced(LOCK_FILE))),
             false => Ok(()),

@@ -12,6 +12,7 @@ pub mod failing_disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_disk;
 pub mod fenced_disk;
+mod file_lock;
 pub mod from_files;
 pub mod guard;
 pub mod jumping_clock;
@@ -43,6 +44,7 @@ use std::sync::Arc;
 
 pub use clock::Clock;
 pub use disk::{Disk, File};
+pub use file_lock::FileLock;
 pub use jwt::Jwt;
 pub use net::Net;
 pub use secret::Secret;

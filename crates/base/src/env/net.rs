@@ -280,7 +280,8 @@ mod tests {
         // TMPDIR may be too long for the address of a socket.
         let dir = tempfile::tempdir_in("/tmp").expect("a directory");
         let path = dir.path().join("node.sock");
-        drop(bind_file(&path).await.expect("a new file"));
+        // It never listens. A closed listener would live on in a child that another test is starting.
+        tokio::net::UnixSocket::new_stream().and_then(|socket| socket.bind(&path)).expect("a new file");
         let mut listener = bind_file(&path).await.expect("nobody listens there");
         assert!(bind_file(&path).await.is_err(), "a process listens there");
         let connected = UnixStream::connect(&path);

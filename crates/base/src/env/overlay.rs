@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::disk::{LOCK_FILE, cannot, files_in, not_locked};
-use super::{Disk, File};
+use super::{Disk, File, FileLock};
 
 /// The table of etcd, in its data directory. A running etcd holds a lock on it.
 pub(super) const ETCD_TABLE: &str = "member/snap/db";
@@ -31,7 +31,7 @@ pub struct OverlayDisk {
     temporary: PathBuf,
     files: Mutex<Files>,
     /// Keeps other processes from using the directory. `None` if no process has ever locked it.
-    _lock: Option<fs::File>,
+    _lock: Option<FileLock>,
 }
 
 impl OverlayDisk {
@@ -53,9 +53,7 @@ impl OverlayDisk {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             other => Some(other.map_err(cannot("open", &path))?),
         };
-        if let Some(lock) = &lock {
-            lock.try_lock_shared().map_err(|error| not_locked(root, error))?;
-        }
+        let lock = lock.map(FileLock::shared).transpose().map_err(|error| not_locked(root, error))?;
         let (root, temporary) = (root.to_owned(), temporary.to_owned());
         Ok(Self { root, temporary, files: Mutex::default(), _lock: lock })
     }

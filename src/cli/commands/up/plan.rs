@@ -10,6 +10,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
+use bellwether_base::env::FileLock;
 use clap::{Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 
@@ -113,7 +114,7 @@ pub struct Plan {
     pub up: Up,
     log: LogWishes,
     /// The kernel releases the lock when this process ends, however it ends.
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl Plan {
@@ -222,11 +223,11 @@ fn in_dir(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Failure {
     Failure::error(format!("{} {what}: {error}", dir.display())).hint("choose another --data-dir")
 }
 
-fn lock(dir: &Path) -> Result<File, Failure> {
+fn lock(dir: &Path) -> Result<FileLock, Failure> {
     let path = dir.join("up.lock");
     let lock = File::create(&path).map_err(|error| in_dir(&path, "cannot be created", &error))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
+    match FileLock::exclusive(lock) {
+        Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => {
             let message = format!("another `bellwether up` is running in {}", dir.display());
             Err(Failure::error(message).hint("stop it with Ctrl-C, or choose another --data-dir and --port"))
