@@ -227,6 +227,19 @@ fn the_verdict_of_a_run_has_the_skips_whatever_happens_to_the_logs() {
     assert!(output.status.success() && text.contains("\nSKIPPED disks: no root\nci: INCOMPLETE"), "{text}");
 }
 
+#[test]
+fn a_step_in_the_background_runs_beside_the_next_and_can_fail_the_run() {
+    let script = Script::as_test("");
+    let steps = r#"STEPS_IN_BACKGROUND=first
+        first() { until [ -e "$dir/second" ]; do sleep 0.1; done; echo "priority $(nice)"; false; echo continued; }
+        second() { touch "$dir/second"; }"#;
+    let output = script.steps(steps).output().expect("bash starts");
+
+    let text = told(&output);
+    assert!(text.contains("priority 19\n") && !text.contains("continued"), "{text}");
+    assert!(!output.status.success() && text.contains("ci: FAILED") && text.ends_with(" first\n"), "{text}");
+}
+
 /// The paused process has only the mark of the inner supervisor, like a node of a Rust test.
 #[tokio::test]
 #[cfg(target_os = "linux")]
@@ -328,7 +341,7 @@ fn every_step_is_in_its_list() {
         let listed: Vec<&str> = list.split(')').next().expect("its end").split_whitespace().collect();
 
         for function in text.lines().filter_map(|line| line.strip_suffix("() {")) {
-            let is_called = text.lines().any(|line| line.starts_with(&format!("    {function} ")));
+            let is_called = text.lines().any(|line| line.split_whitespace().next() == Some(function));
             assert!(listed.contains(&function) || is_called, "{script} never runs {function}");
         }
     }
