@@ -25,7 +25,7 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::application::{Everything, Probes, Services};
 use crate::transport::{self, BoundListener, ListenerSettings, TlsMode};
@@ -98,13 +98,12 @@ async fn run_notifying(
     notifier: Notifier,
 ) -> anyhow::Result<()> {
     let mut stop = pin!(stop);
-    // Always the same thread: it gives up the ports before it binds them again.
     let accepting = world.threads.next_serving();
     loop {
         // A port that the system has chosen stays the same when the node starts again.
         let ports;
         (ports, config) = Ports::open(&config, &world, &accepting).await?;
-        let metrics = ports.metrics.clone();
+        let (metrics, servers) = (ports.metrics.clone(), ports.servers.clone());
         let opening = async {
             stateful_set::prepare(&mut config, world.disk.as_ref()).await?;
             introduce(&config);
@@ -128,6 +127,8 @@ async fn run_notifying(
             End::Stopped => return Ok(()),
             End::StartAfresh => node.close().await.map_err(|error| classify(error.into()))?,
         }
+        // An aborted server keeps its port until its own thread has dropped it.
+        servers.wait().await;
         tracing::info!("Starting again");
     }
 }
@@ -145,6 +146,8 @@ struct Ports {
     close: oneshot::Sender<()>,
     /// The servers of `LISTEN_METRICS_URLS`, which answer until the very end.
     probed: Vec<AbortOnDropHandle<io::Result<()>>>,
+    /// The tasks of `serving` and `probed`.
+    servers: TaskTracker,
 }
 
 impl Ports {
@@ -196,7 +199,8 @@ impl Ports {
             security.clone(),
             until_closed,
         );
-        let serving = AbortOnDropHandle::new(accepting.spawn(serving));
+        let servers = TaskTracker::new();
+        let serving = AbortOnDropHandle::new(servers.spawn_on(serving, accepting));
         let mut probed = Vec::new();
         for url in probes {
             let serving = transport::serve(
@@ -209,9 +213,10 @@ impl Ports {
                 if url.uses_tls { security.clone() } else { Security::default() },
                 pending(),
             );
-            probed.push(AbortOnDropHandle::new(accepting.spawn(serving)));
+            probed.push(AbortOnDropHandle::new(servers.spawn_on(serving, accepting)));
         }
-        Ok((Self { services, metrics, serving, dismiss, close, probed }, config))
+        servers.close();
+        Ok((Self { services, metrics, serving, dismiss, close, probed, servers }, config))
     }
 }
 
@@ -295,7 +300,7 @@ async fn run_once(
     stop: impl Future<Output = ()>,
     notifier: &Notifier,
 ) -> anyhow::Result<End> {
-    let Ports { services, metrics, serving, dismiss, close, probed: _probed } = ports;
+    let Ports { services, metrics, serving, dismiss, close, probed: _probed, .. } = ports;
     // These ports belong to this node alone, so their services are set only here.
     let _ = services.set(Services::of(node));
     let World { security, workers, .. } = world;
