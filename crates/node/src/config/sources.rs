@@ -376,7 +376,7 @@ impl Args for WrittenSettings {
         let settings = Settings::augment_args(Command::new("settings"));
         let mut arguments: Vec<Arg> = settings.get_arguments().cloned().collect();
         // The help shows the headings in the order of their first arguments.
-        arguments.sort_by_key(section);
+        arguments.sort_by_cached_key(section);
         into.args(arguments.into_iter().map(|argument| {
             let (parser, (_, heading)) = (AnyText(argument.get_value_parser().clone()), section(&argument));
             argument.value_parser(parser).help_heading(heading)
