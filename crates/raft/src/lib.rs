@@ -379,12 +379,12 @@ impl Consensus {
     /// Returns the reason when the engine has stopped by itself. It checks the state from time to time,
     /// because every entry would wake a waiter.
     pub async fn stopped(&self) -> String {
-        let (metrics, mut ticks) = (self.inner.raft.metrics(), self.ticks(self.timing().heartbeat));
+        let metrics = self.inner.raft.metrics();
         loop {
             if let Err(fatal) = &metrics.borrow_watched().running_state {
                 return fatal.to_string();
             }
-            ticks.tick().await;
+            self.next_tick(self.timing().heartbeat * 2).await;
         }
     }
 

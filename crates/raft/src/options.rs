@@ -74,7 +74,10 @@ impl Options {
         openraft::Config {
             cluster_name: self.cluster.to_string(),
             heartbeat_interval: heartbeat,
-            heartbeat_min_interval: room.then_some(heartbeat),
+            // Less than an interval, or a heartbeat that was a little late would suppress the next one.
+            heartbeat_min_interval: room.then_some(heartbeat * 3 / 4),
+            // `ticks` has the timer for the heartbeats.
+            enable_tick: false,
             election_timeout_min: shortest_wait,
             election_timeout_max: ms(self.timing.election_timeout),
             // `election` starts every campaign, because the engine's timer cannot follow the round trip.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep_until};
 
 use super::Consensus;
 
@@ -18,15 +18,55 @@ impl Consensus {
         ticks
     }
 
-    /// Runs the engine's own timer only while this node leads. That timer fires five times in each heartbeat
-    /// interval, and a follower has no use for it, because `election` decides when to campaign.
-    pub(crate) async fn tick_engine_while_leading(&self) {
+    /// Sleeps until the next tick of [`Consensus::ticks`].
+    pub(crate) fn next_tick(&self, period: Duration) -> Sleep {
+        sleep_until(next_multiple(self.inner.started, period, Instant::now()))
+    }
+
+    /// Sleeps until the next tick, for a check of who leads. A follower sleeps longer while its leader's lease
+    /// outlasts that, so the caller must also wait for [`Consensus::changes`].
+    pub fn next_check(&self, period: Duration) -> Sleep {
+        let (timing, standing) = (self.timing(), self.inner.election.standing());
+        let long = timing.heartbeat * 2;
+        let follows = self.leader().is_some_and(|leader| leader != self.me());
+        let is_settled = follows && standing.heard_at().elapsed() + long < timing.lease();
+        self.next_tick(if is_settled { long } else { period })
+    }
+
+    /// Lets the engine send its heartbeats while this node leads. The engine's own timer is off: it would fire five
+    /// times in each interval, and has no other job, because `election` decides when to campaign.
+    pub(crate) async fn send_heartbeats(&self) {
         let raft = &self.inner.raft;
         loop {
             let changes = self.changes();
             let leads = raft.server_metrics().borrow_watched().state == ServerState::Leader;
-            raft.runtime_config().tick(leads);
-            changes.await;
+            if leads {
+                // An error means that the engine has stopped, which is handled elsewhere.
+                let _ = raft.trigger().heartbeat().await;
+            }
+            tokio::select! { biased;
+                () = changes => {}
+                () = self.next_tick(self.timing().heartbeat), if leads => {}
+            }
+        }
+    }
+}
+
+/// The first time after `now` that is a whole number of periods after `start`.
+fn next_multiple(start: Instant, period: Duration, now: Instant) -> Instant {
+    let into_period = (now - start).as_nanos() % period.as_nanos();
+    now + period - Duration::from_nanos(into_period as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_tick_is_in_the_future_and_on_the_grid() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        for (now, next) in [(0, 50), (49, 50), (50, 100), (1_001, 1_050)] {
+            assert_eq!(next_multiple(start, ms(50), start + ms(now)), start + ms(next));
         }
     }
 }

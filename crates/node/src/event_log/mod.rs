@@ -88,14 +88,13 @@ pub async fn run(consensus: Consensus) {
         lost_leader: None,
         led: None,
     };
-    // Some changes come without an event: a lease runs out in silence.
-    let mut ticks = consensus.ticks(consensus.timing().heartbeat);
     loop {
         let changes = consensus.changes();
         narrator.look();
         tokio::select! { biased;
             () = changes => {}
-            _ = ticks.tick() => {}
+            // Some changes come without an event: a lease runs out in silence.
+            () = consensus.next_check(consensus.timing().heartbeat) => {}
             () = tokio::time::sleep(SETTLE), if narrator.untold_since.is_some() => {}
         }
     }
@@ -136,8 +135,9 @@ impl Narrator {
 
     /// Makes a scene of the engine's state.
     fn see(&mut self, view: &View) -> Scene {
-        let (now, lease) = (Instant::now(), self.consensus.timing().lease());
-        if now - std::mem::replace(&mut self.looked_at, now) > lease / 2 {
+        let (now, timing) = (Instant::now(), self.consensus.timing());
+        let lease = timing.lease();
+        if now - std::mem::replace(&mut self.looked_at, now) > lease / 2 + timing.heartbeat {
             self.awake_since = now;
         }
         let is_awake = now - self.awake_since > lease;

@@ -86,21 +86,31 @@ impl SharedElection {
     }
 }
 
-/// Ticks twice in each heartbeat interval, and at once when the leader's process has ended. Never returns. The
-/// receiver of `moves` must pause the writes, and transfer the leadership to each voter that it gets.
+/// Ticks twice in each heartbeat interval, less often on a settled follower, and at once when the leader's process has
+/// ended. Never returns. The receiver of `moves` must pause the writes, and transfer the leadership to each voter that
+/// it gets.
 pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>, moves: mpsc::Sender<(MemberId, Advantage)>) {
-    let mut ticks = consensus.ticks(consensus.timing().heartbeat / 2);
+    let heartbeat = consensus.timing().heartbeat;
     let ticking = async {
         let mut ended = pin!(consensus.leader_ended());
+        let mut last_log = None;
         loop {
+            let changes = consensus.changes();
+            tick(&consensus, &metrics, &moves).await;
+
+            // An idle leader learns nothing between two heartbeats.
+            let log_end = consensus.inner.log.last_id();
+            let is_idle = std::mem::replace(&mut last_log, log_end) == log_end;
+            let leads = consensus.leader() == Some(consensus.me());
+            let period = if leads && is_idle { heartbeat } else { heartbeat / 2 };
             tokio::select! { biased;
                 () = &mut ended => ended.set(consensus.leader_ended()),
-                _ = ticks.tick() => {}
+                () = changes => {}
+                () = consensus.next_check(period) => {}
             }
-            tick(&consensus, &metrics, &moves).await;
         }
     };
-    futures::future::join(consensus.tick_engine_while_leading(), ticking).await;
+    futures::future::join(consensus.send_heartbeats(), ticking).await;
 }
 
 async fn tick(consensus: &Consensus, metrics: &Metrics, moves: &mpsc::Sender<(MemberId, Advantage)>) {

@@ -57,7 +57,7 @@ impl Heartbeats {
         if let Some(vote) = self.higher_vote.lock().take() {
             return Ok(Err(StreamAppendError::HigherVote(vote)));
         }
-        // The engine's intervals are up to a fifth longer than the setting, and no answer may fall between two.
+        // A heartbeat may be late, and no answer may fall between two.
         let timing = self.peer.timing();
         let lately = timing.heartbeat * 3 / 2 + timing.lease_extension();
         match self.peer.followed_ago(term) {

@@ -80,7 +80,7 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
         let applied = peer.own_applied();
         let pinged = ping(peer, lane, Ping { candidacy, time_ms, applied, ..Ping::default() }).await;
         if lane != Lane::Control {
-            tokio::time::sleep(DATA_PAUSE).await;
+            consensus.next_tick(DATA_PAUSE).await;
             continue;
         }
         match pinged {
