@@ -92,6 +92,10 @@ bench *options:
 instructions:
     bench/instructions
 
+# Compares them under the load of Kubernetes, and while idle. Writes bench/results/kubernetes.md.
+bench-kubernetes:
+    bench/compare --kubernetes
+
 # Compares them with requests for very many keys. Writes bench/results/heavy.md.
 bench-heavy:
     bench/compare --heavy

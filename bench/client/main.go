@@ -5,6 +5,7 @@
 // that the caller can read the servers' CPU time, and its result as JSON when the window closes.
 //
 // The workload "fill" creates the keys that the others need, and "outage" measures a failover (outage.go).
+// "kubernetes" acts as a control plane, with the keys of "fill-pods" (kubernetes.go).
 package main
 
 import (
@@ -32,7 +33,7 @@ const (
 var (
 	endpoints   = flag.String("endpoints", "", "URLs of the nodes, separated by commas")
 	protocol    = flag.String("protocol", "etcd", "etcd or zookeeper")
-	workload    = flag.String("workload", "put", "put, swap, get, range, fill or outage")
+	workload    = flag.String("workload", "put", "put, swap, get, range, fill, outage, kubernetes or fill-pods")
 	clients     = flag.Int("clients", 64, "concurrent clients")
 	connections = flag.Int("connections", 64, "connections that they share, to the nodes in turn")
 	rate        = flag.Float64("rate", 0, "requests per second of all clients together; 0 means as fast as they can")
@@ -106,6 +107,10 @@ func main() {
 	switch *workload {
 	case "fill":
 		fill(connect(nodes[0]))
+	case "fill-pods":
+		fillPods(connect(nodes[0]).(etcd))
+	case "kubernetes":
+		report(kubernetes(nodes))
 	case "outage":
 		report(outage(nodes))
 	default:
@@ -124,7 +129,15 @@ func load(nodes []string) map[string]any {
 	for i := range pool {
 		pool[i] = connect(nodes[i%len(nodes)])
 	}
+	senders := make([]func() error, *clients)
+	for client := range senders {
+		senders[client] = request(pool[client%len(pool)], client)
+	}
+	return measure(senders, func() {})
+}
 
+// measure calls the senders until the window closes. The time of `drain` after that counts as part of the window.
+func measure(senders []func() error, drain func()) map[string]any {
 	var failed atomic.Int64
 	var firstError atomic.Value
 	var lock sync.Mutex
@@ -140,10 +153,6 @@ func load(nodes []string) map[string]any {
 		lock.Unlock()
 	}
 
-	senders := make([]func() error, *clients)
-	for client := range senders {
-		senders[client] = request(pool[client%len(pool)], client)
-	}
 	if *rate > 0 {
 		go arrive(func(due time.Time) { go timed(senders[rand.IntN(len(senders))], due) })
 	} else {
@@ -164,7 +173,9 @@ func load(nodes []string) map[string]any {
 	fmt.Println("measuring")
 	time.Sleep(*window)
 
+	// Each sender stops at this lock.
 	lock.Lock()
+	drain()
 	seconds := time.Since(began).Seconds()
 	if len(latencies) == 0 {
 		log.Fatalf("no request succeeded: %v", firstError.Load())

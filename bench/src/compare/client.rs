@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use bellwether_load::probe::process::CpuTime;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::compare::system::Kind;
 
@@ -22,6 +24,26 @@ pub struct Run {
     lines: Lines<BufReader<ChildStdout>>,
 }
 
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Measured {
+    pub per_second: f64,
+    /// The CPU time of all nodes for one request.
+    pub cpu_us: f64,
+    pub median_us: f64,
+    pub p99_us: f64,
+}
+
+/// The last line of the client.
+#[derive(Deserialize)]
+pub struct Counted {
+    seconds: f64,
+    pub requests: f64,
+    median_us: f64,
+    p99_us: f64,
+    errors: u64,
+    first_error: Option<String>,
+}
+
 impl Client<'_> {
     fn command(&self, urls: &[String], workload: &str) -> Command {
         let protocol = if self.kind == Kind::ZooKeeper { "zookeeper" } else { "etcd" };
@@ -31,9 +53,9 @@ impl Client<'_> {
         command
     }
 
-    /// Creates the keys.
-    pub fn fill(&self, urls: &[String]) -> Result<()> {
-        let status = self.command(urls, "fill").status().context("starting the client")?;
+    /// Creates the keys, with the workload `fill` or `fill-pods`.
+    pub fn fill(&self, urls: &[String], workload: &str) -> Result<()> {
+        let status = self.command(urls, workload).status().context("starting the client")?;
         ensure!(status.success(), "the client could not create the keys: {status}");
         Ok(())
     }
@@ -52,6 +74,27 @@ impl Client<'_> {
 }
 
 impl Run {
+    /// Waits for the end of the window. `pids` are the nodes.
+    pub fn measure(mut self, pids: &[u32]) -> Result<Measured> {
+        let before = CpuTime::of(pids)?;
+        let Counted { seconds, requests, median_us, p99_us, .. } = self.counted()?;
+        let cpu = CpuTime::of(pids)?.since(&before);
+        Ok(Measured {
+            per_second: requests / seconds,
+            cpu_us: cpu.as_secs_f64() * 1e6 / requests,
+            median_us,
+            p99_us,
+        })
+    }
+
+    /// Waits for the end of the window. Fails if a request has failed.
+    pub fn counted(&mut self) -> Result<Counted> {
+        let counted: Counted = self.result()?;
+        let (errors, first) = (counted.errors, counted.first_error.as_deref().unwrap_or_default());
+        ensure!(errors == 0, "{errors} errors, such as: {first}");
+        Ok(counted)
+    }
+
     /// Ends an outage, or waits for the end of any other workload's window.
     pub fn result<T: DeserializeOwned>(&mut self) -> Result<T> {
         drop(self.child.stdin.take());

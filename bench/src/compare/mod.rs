@@ -1,14 +1,17 @@
 //! The comparisons with other systems. Each run writes one [`Page`].
 //!
 //! The default run measures latency, throughput, failover and memory with clients that we did not write
-//! ([`ordinary`]). The others measure ten million keys and a million watches ([`scale`]), and the effect of requests
-//! for very many keys on other clients ([`heavy`]).
+//! ([`ordinary`]). The others measure the load of a control plane and the cost of idling ([`kubernetes`]), ten million
+//! keys and a million watches ([`scale`]), and the effect of requests for very many keys on other clients ([`heavy`]).
 
 mod accepted;
+mod client;
 mod gaps;
 mod heavy;
+mod kubernetes;
 mod ordinary;
 mod page;
+mod ratios;
 mod scale;
 mod system;
 mod zookeeper;
@@ -36,15 +39,15 @@ pub struct Compare {
     #[arg(long, value_name = "DIR", conflicts_with = "page")]
     zookeeper: Option<PathBuf>,
 
-    /// The program from bench/client, for the default run
+    /// The program from bench/client, for the default run and --kubernetes
     #[arg(long, value_name = "PATH")]
     client: Option<PathBuf>,
 
-    /// Also measure this earlier Bellwether binary, in the default run or with --heavy
+    /// Also measure this earlier Bellwether binary, except with --scale
     #[arg(long, value_name = "NAME=PATH", value_parser = system::named, conflicts_with = "scale")]
     before: Vec<(String, String)>,
 
-    /// Also measure Bellwether with this setting, named without BELLWETHER_, in the default run or with --heavy
+    /// Also measure Bellwether with this setting, named without BELLWETHER_, except with --scale
     #[arg(long, value_name = "NAME=VALUE", value_parser = system::named, conflicts_with = "scale")]
     with: Vec<(String, String)>,
 
@@ -76,6 +79,10 @@ pub struct Compare {
     #[arg(long, group = "page", conflicts_with = "rounds")]
     heavy: bool,
 
+    /// Measure the load of a Kubernetes control plane instead, and the cost of an idle cluster
+    #[arg(long, group = "page", conflicts_with = "only")]
+    kubernetes: bool,
+
     /// Only the rows with this text in their names, such as "watch", in the default run or with --heavy
     #[arg(long, value_name = "TEXT", conflicts_with = "scale")]
     only: Option<String>,
@@ -89,6 +96,7 @@ impl Compare {
     pub async fn run(self) -> Result<()> {
         match self {
             Self { heavy: true, .. } => self.show(heavy::run(&self)).await,
+            Self { kubernetes: true, .. } => self.show(kubernetes::run(&self)).await,
             Self { scale: true, .. } => self.show(scale::run(&self)).await,
             _ => self.show(ordinary::run(&self)).await,
         }

@@ -1,4 +1,4 @@
-//! The space that files take on a disk.
+//! The space that files take on a disk, and the traffic of processes to it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -22,6 +22,19 @@ pub fn allocated_bytes(dir: &Path) -> Result<u64> {
         }
     }
     Ok(bytes)
+}
+
+/// The space that is allocated for one file.
+pub fn file_bytes(path: &Path) -> Result<u64> {
+    let found = std::fs::metadata(path).with_context(|| format!("looking at {}", path.display()))?;
+    Ok(found.blocks() * BLOCK_BYTES)
+}
+
+/// The bytes that a process has fetched from disks. Reads from the kernel's cache do not count.
+pub fn read_bytes(pid: u32) -> Result<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("reading the traffic of a node")?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+    Ok(bytes.context("the kernel counts no reads")?.parse()?)
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! speed of a shared machine drifts within minutes, so ratios are taken within a round, and each round begins with
 //! another system.
 
-mod client;
 mod outages;
 mod report;
 
@@ -14,15 +13,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bellwether_load::probe::process::CpuTime;
 use bellwether_testkit::{Cluster, etcd_version};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::sleep;
 
+use super::client::{Client, Measured};
 use super::page::Circumstances;
+use super::ratios::Results;
 use super::system::{Kind, System};
 use super::{Compare, zookeeper};
 use crate::probe::memory::memory_mib;
 
-use client::Client;
 use outages::OUTAGES;
 
 const CLIENTS: usize = 64;
@@ -104,13 +104,7 @@ pub struct Ordinary {
     zookeeper_version: Option<String>,
     workloads: Vec<Workload>,
     /// This version comes first.
-    systems: Vec<Results>,
-}
-
-#[derive(Debug, Serialize)]
-struct Results {
-    name: String,
-    rounds: Vec<Round>,
+    systems: Vec<Results<Round>>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -124,15 +118,6 @@ struct Round {
     loads: BTreeMap<&'static str, Measured>,
     /// The seconds without an accepted write, by the title of the outage.
     gaps: BTreeMap<&'static str, f64>,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Measured {
-    per_second: f64,
-    /// The CPU time of all nodes for one request.
-    cpu_us: f64,
-    median_us: f64,
-    p99_us: f64,
 }
 
 /// One system in a round.
@@ -197,7 +182,7 @@ async fn start(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     }
 
     for side in sides {
-        side.client.fill(&side.cluster.urls())?;
+        side.client.fill(&side.cluster.urls(), "fill")?;
         sleep(REST).await;
         side.round.filled_mib = memory_mib(&side.cluster)?;
         if side.system.kind == Kind::ZooKeeper {
@@ -222,17 +207,6 @@ async fn measure_loads(sides: &mut [Side<'_>], workloads: &[Workload], plan: &Pl
     Ok(())
 }
 
-/// The last line of the client.
-#[derive(Deserialize)]
-struct Counted {
-    seconds: f64,
-    requests: f64,
-    median_us: f64,
-    p99_us: f64,
-    errors: u64,
-    first_error: Option<String>,
-}
-
 async fn measure(side: &Side<'_>, workload: &Workload, plan: &Plan) -> Result<Measured> {
     let Side { system, cluster, client, .. } = side;
     // A single client would otherwise meet the leader in some rounds only.
@@ -249,16 +223,5 @@ async fn measure(side: &Side<'_>, workload: &Workload, plan: &Plan) -> Result<Me
         format!("-warmup={:?}", plan.warmup),
         format!("-window={:?}", plan.window),
     ];
-    let mut load = client.start(&urls, request, &flags)?;
-    let before = CpuTime::of(&cluster.pids())?;
-    let Counted { seconds, requests, median_us, p99_us, errors, first_error } = load.result()?;
-    let cpu = CpuTime::of(&cluster.pids())?.since(&before);
-
-    ensure!(errors == 0, "{errors} errors, such as: {}", first_error.unwrap_or_default());
-    Ok(Measured {
-        per_second: requests / seconds,
-        cpu_us: cpu.as_secs_f64() * 1e6 / requests,
-        median_us,
-        p99_us,
-    })
+    client.start(&urls, request, &flags)?.measure(&cluster.pids())
 }

@@ -6,9 +6,10 @@ use plotters::prelude::{BLACK, BLUE, CYAN, MAGENTA, RED, RGBColor, SeriesLabelPo
 use super::{CLIENTS, Measured, OUTAGES, Ordinary, Results, Round, VALUE_BYTES, Workload};
 use crate::chart::{Chart, Series};
 use crate::compare::page::{self, Page};
+use crate::compare::ratios::{self, median};
 use crate::compare::system::ETCD_QUOTA;
 use crate::compare::zookeeper::JVM_FLAGS;
-use crate::number::{count, number};
+use crate::number::count;
 
 const COLORS: [RGBColor; 5] = [BLUE, RED, BLACK, MAGENTA, CYAN];
 
@@ -16,10 +17,10 @@ impl Page for Ordinary {
     fn markdown(&self, stem: Option<&str>) -> String {
         let zookeeper = self.zookeeper_version.as_ref().map(|version| format!(" and ZooKeeper {version}"));
         let about = format!(
-            "Three nodes of Bellwether, beside three of etcd {}{}. A ratio is Bellwether's figure divided by the one \
-            on its left: the median of the rounds, followed by the lowest and the highest round.",
+            "Three nodes of Bellwether, beside three of etcd {}{}. {}",
             self.etcd_version,
             zookeeper.unwrap_or_default(),
+            ratios::ABOUT,
         );
         let head = page::head("Compared with etcd and ZooKeeper", "", &about, &self.circumstances);
         let picture = stem.map(|stem| format!("![Median latency of puts by load]({stem}-latency.svg)\n\n"));
@@ -67,9 +68,7 @@ impl Page for Ordinary {
 
 impl Ordinary {
     fn header(&self, title: &str) -> String {
-        let (ours, others) = self.systems.split_first().expect("this version is always measured");
-        let names: String = others.iter().map(|system| format!(" {} | ratio |", system.name)).collect();
-        format!("## {title}\n\n| | {} |{names}\n|---|---:|{}", ours.name, "---:|---:|".repeat(others.len()))
+        ratios::header(&self.systems, title)
     }
 
     fn rows(
@@ -82,7 +81,7 @@ impl Ordinary {
     }
 
     /// The median in milliseconds at each fixed rate.
-    fn put_latencies(&self, system: &Results) -> Vec<(f64, f64)> {
+    fn put_latencies(&self, system: &Results<Round>) -> Vec<(f64, f64)> {
         let point = |workload: &Workload| {
             let loads = system.rounds.iter().filter_map(|round| round.loads.get(workload.title));
             let medians: Vec<f64> = loads.map(|load| load.median_us).collect();
@@ -91,13 +90,8 @@ impl Ordinary {
         self.workloads.iter().filter(|it| it.request == "put" && it.rate > 0).filter_map(point).collect()
     }
 
-    /// A system has a figure in all of its rounds, or in none.
     fn row(&self, title: &str, figure: impl Fn(&Round) -> Option<f64>) -> Vec<String> {
-        let values = |system: &Results| system.rounds.iter().filter_map(&figure).collect::<Vec<_>>();
-        let ours = values(&self.systems[0]);
-        let others = self.systems[1..].iter().map(values);
-        let others = others.flat_map(|theirs| [number(median(&theirs), 0), ratios(&ours, &theirs)]);
-        [title.to_owned(), number(median(&ours), 0)].into_iter().chain(others).collect()
+        ratios::row(&self.systems, title, 0, figure)
     }
 
     fn method(&self) -> String {
@@ -125,26 +119,6 @@ impl Ordinary {
             jvm = JVM_FLAGS.join(" "),
             jit = self.plan.jit.as_secs(),
         )
-    }
-}
-
-fn median(values: &[f64]) -> Option<f64> {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    // With an odd number, both are the same one.
-    let (lower, upper) = (sorted.len().checked_sub(1)? / 2, sorted.len() / 2);
-    Some(sorted[lower].midpoint(sorted[upper]))
-}
-
-/// The median and the extremes of the ratios within each round.
-fn ratios(ours: &[f64], theirs: &[f64]) -> String {
-    let mut ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
-    ratios.sort_by(f64::total_cmp);
-    let middle = number(median(&ratios), 2);
-    match ratios[..] {
-        [] => middle,
-        [_] => format!("**{middle}**"),
-        [lowest, .., highest] => format!("**{middle}** ({lowest:.2}–{highest:.2})"),
     }
 }
 
@@ -200,13 +174,5 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line} is missing in\n{text}");
         }
-    }
-
-    #[test]
-    fn the_median_of_an_even_number_lies_between_two_values() {
-        assert_eq!(
-            [median(&[]), median(&[5.0, 1.0, 3.0]), median(&[4.0, 1.0])],
-            [None, Some(3.0), Some(2.5)]
-        );
     }
 }
