@@ -42,6 +42,7 @@ mod etcd_sockets;
 mod etcd_watch;
 mod event_log;
 mod file_corruption;
+mod footprint;
 mod forwarding;
 mod grade;
 mod guarantees;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::support::metrics::metric;
 use crate::support::{
     Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others, wait_disk_struck,
 };
@@ -88,13 +89,6 @@ async fn wait_alarm_of_one(cluster: &Cluster, nodes: &[usize], patience: Duratio
         Err("nobody raised the alarm".to_owned())
     })
     .await
-}
-
-/// The sum of a counter's series whose labels contain `label`, or the value of a gauge.
-async fn metric(cluster: &Cluster, i: usize, name: &str, label: &str) -> u64 {
-    let page = cluster.get(i, "/metrics").await.text();
-    let lines = page.lines().filter(|line| line.starts_with(name) && line.contains(label));
-    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
 }
 
 async fn agreed(cluster: &Cluster, i: usize) -> u64 {

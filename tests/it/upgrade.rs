@@ -26,9 +26,9 @@ fn write_as_usual(cluster: &Cluster) {
 
 /// Waits until all running nodes know that all members read the newest format, and use this one.
 async fn uses_format(cluster: &Cluster, in_use: u32) {
-    let expected = json!({"inUse": in_use, "readByAll": 5, "newest": 5, "rollbackPossible": in_use < 5});
+    let expected = json!({"inUse": in_use, "readByAll": 6, "newest": 6, "rollbackPossible": in_use < 6});
     let is_right = |status: &serde_json::Value| {
-        status["logFormat"] == expected && status["idempotencyKeys"] == (in_use == 5)
+        status["logFormat"] == expected && status["idempotencyKeys"] == (in_use >= 5)
     };
     for i in (0..cluster.len()).filter(|i| cluster.runs(*i)) {
         cluster.wait_status(i, is_right).await;
@@ -37,7 +37,7 @@ async fn uses_format(cluster: &Cluster, in_use: u32) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
-    for by_command in [true, false] {
+    for with_own_key in [true, false] {
         let cluster = opened("deb0c8d").await;
         uses_format(&cluster, 3).await;
         write_as_usual(&cluster);
@@ -46,15 +46,15 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
         assert!(run(&cluster, "status").contains("a rollback is possible"));
         assert!(run(&cluster, "status --json").contains(r#""rollbackPossible":true"#));
 
-        if by_command {
-            assert!(run(&cluster, "upgrade finish").contains("no rollback is possible"));
-        } else {
+        if with_own_key {
             let options =
                 WriteOptions { idempotency_key: Some("mine".to_owned()), ..WriteOptions::default() };
             let client = Client::new(cluster.urls()).expect("endpoints");
             client.put("keyed", Value::string("v"), &options).await.expect("written");
+            uses_format(&cluster, 5).await;
         }
-        uses_format(&cluster, 5).await;
+        assert!(run(&cluster, "upgrade finish").contains("no rollback is possible"));
+        uses_format(&cluster, 6).await;
         assert!(run(&cluster, "upgrade status").contains("no rollback is possible"));
         assert!(!run(&cluster, "status").contains("rollback"));
     }
@@ -64,11 +64,11 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
 async fn a_new_cluster_uses_the_newest_format_also_on_members_that_join() {
     let cluster = Cluster::new(2, &[]);
     cluster.start_with(0, &cluster.env_alone(0)).await;
-    uses_format(&cluster, 5).await;
+    uses_format(&cluster, 6).await;
     cluster.wait_leader().await;
     cluster.put(0, "/key/a", "1").await.expect(200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    uses_format(&cluster, 5).await;
+    uses_format(&cluster, 6).await;
 }
 
 /// The versions of all members, as the first one reports them.
@@ -94,7 +94,7 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 async fn a_cluster_is_upgraded_and_taken_back_under_load() {
     let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it");
     let before = PathBuf::from(before);
-    // A release that has `doctor` also has the newest log format, so nothing sets it apart in a report.
+    // A release that has `doctor` reports its facts, so nothing sets it apart.
     let help = std::process::Command::new(&before).args(["help", "doctor"]).output().expect("it runs");
     let is_older = !help.status.success();
     let cluster = Arc::new(Cluster::new(3, &[]));
@@ -109,12 +109,17 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
         cluster.wait_exit(i).await;
         cluster.start(i).await;
         cluster.wait_leader().await;
+        if i < 2 {
+            let leader = cluster.wait_leader().await;
+            assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
+        }
         doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;
     }
     workload.wait_progress(50).await;
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
     write_as_usual(&cluster);
-    assert!(!is_older || run(&cluster, "upgrade status").contains("a rollback is possible"));
+    run(&cluster, &format!("put large {}", "compressible".repeat(1000)));
+    assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
     for i in 0..3 {
         workload.wait_progress(50).await;
         cluster.term(i);

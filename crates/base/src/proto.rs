@@ -33,11 +33,16 @@ pub use bellwether::log::v1 as log;
 pub use bellwether::peer::v1 as peer;
 
 /// The newest format of a `CommandBatch` that this version reads. `log.proto` says what each format added.
-pub const BATCH_FORMAT: u32 = 5;
+pub const BATCH_FORMAT: u32 = 6;
 /// The newest format that version 0.1.0 reads.
 pub const FIRST_FORMAT: u32 = 4;
 
 impl log::CommandBatch {
+    /// Whether this entry only advances the lease clock. An idle cluster with a lease writes such entries all day.
+    pub fn is_only_ticks(&self) -> bool {
+        self.commands.iter().all(|command| matches!(command.op, Some(log::command::Op::LeaseTick(_))))
+    }
+
     /// Decodes the payload of a log entry. A format above `newest` is an error.
     pub fn read(encoded: Bytes, newest: u32) -> io::Result<Self> {
         let batch = Self::decode(encoded).map_err(io::Error::other)?;

@@ -73,12 +73,21 @@ impl Client {
     /// Makes an upgraded cluster use the newest format, which ends the possibility of a rollback. All members must
     /// read that format.
     pub async fn finish_upgrade(&self) -> Result<(), Error> {
-        // The first write that needs a format adopts it. This one changes no key, and its lease ends by itself.
-        let lease = Target::new("/v1/leases").with("ttl", "2s");
-        let repeat = Repeat::Keyed(Some(self.inner.idempotency_keys.next()));
-        self.write(Write { repeat, ..Write::new(Method::POST, lease, DEFAULT_TIMEOUT) }).await?;
+        if self.log_format().await?.is_some_and(|format| format.newest > WITH_IDEMPOTENCY) {
+            self.call_leader("/v1/upgrade/finish", String::new()).await?;
+        } else {
+            self.adopt_idempotency().await?;
+        }
         // The next write asks for the status again, and finds that it may have a key.
         self.remember(None);
         Ok(())
+    }
+
+    /// Finishes the upgrade of a version without a route for that. The first write that needs a format adopts it. This
+    /// one changes no key, and its lease ends by itself.
+    async fn adopt_idempotency(&self) -> Result<(), Error> {
+        let lease = Target::new("/v1/leases").with("ttl", "2s");
+        let repeat = Repeat::Keyed(Some(self.inner.idempotency_keys.next()));
+        self.write(Write { repeat, ..Write::new(Method::POST, lease, DEFAULT_TIMEOUT) }).await.map(drop)
     }
 }

@@ -24,7 +24,7 @@ impl Api {
     async fn status(&self, _: StatusRequest) -> Result<StatusResponse> {
         let status = self.session.status();
         let stats = self.session.stats();
-        let bytes = i64::try_from(stats.disk_bytes).unwrap_or(i64::MAX);
+        let bytes = i64::try_from(self.session.uncompressed_disk_bytes()).unwrap_or(i64::MAX);
         let quota = i64::try_from(self.session.quota_bytes()).unwrap_or(i64::MAX);
         let leads = |member: &&bellwether_node::MemberStatus| Some(&member.name) == status.leader.as_ref();
         let me = status.members.iter().find(|member| Some(member.id) == status.member);

@@ -158,7 +158,7 @@ impl Node {
             faults,
             watching,
             contenders,
-            directory: Arc::new(DirectoryCheck::new(fenced.clone(), log.clone())),
+            directory: Arc::new(DirectoryCheck::new(fenced.clone(), log.clone(), store.clone())),
             leaderless: Arc::default(),
             vitals: Arc::new(Vitals::new(&world, fenced)),
             relay: Default::default(),

@@ -86,9 +86,16 @@ impl StateMachine {
         answering: bool,
     ) -> io::Result<Vec<Reply>> {
         match payload {
-            EntryPayload::Blank => self.store.apply_blank(at).map(|()| Vec::new()),
+            EntryPayload::Blank => {
+                self.log.write_committed_soon();
+                self.store.apply_blank(at).map(|()| Vec::new())
+            }
             EntryPayload::Normal(batch) => {
                 let batch = CommandBatch::read(batch.encoded, self.newest_format)?;
+                // The mark of a tick would double the writes of an idle node. The next tick takes it along.
+                if !batch.is_only_ticks() {
+                    self.log.write_committed_soon();
+                }
                 // In the simulation, workers also apply short entries, so that a follower may be the first
                 // that has applied an entry.
                 if !self.store.is_long(&batch) && self.workers.may_run_inline() {
@@ -100,6 +107,7 @@ impl StateMachine {
                 self.workers.run("apply", apply).await?
             }
             EntryPayload::Membership(membership) => {
+                self.log.write_committed_soon();
                 let bytes = Bytes::from(encode_membership(&membership).encode_to_vec());
                 self.store.apply_membership(at, bytes).map(|()| Vec::new())
             }

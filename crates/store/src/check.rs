@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use redb::{DatabaseError, ReadableDatabase, StorageError};
 
-use super::table::{Meta, STATE_FILE, builder, invalid, read_meta, redb_error};
+use super::meta::Meta;
+use super::table::{STATE_FILE, builder, invalid, read_meta, redb_error};
 use bellwether_base::env::File;
 use bellwether_base::env::scratch::Scratch;
 

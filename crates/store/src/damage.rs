@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use redb::ReadableTable;
 
-use super::row::RowRef;
+use super::compression::StoredRow;
 use super::table::redb_error;
 use super::worker::Flusher;
 
@@ -16,7 +16,7 @@ impl Flusher {
     /// function returns.
     pub(super) fn damage(&mut self, key: &[u8]) -> io::Result<()> {
         self.guarded(Self::flush)?;
-        let (id, meta) = {
+        let (id, mut meta) = {
             let state = self.shared.state.read();
             let id = state.index.find(key, None).filter(|id| state.tail.get(*id).is_none());
             (id, state.view.meta.clone())
@@ -24,8 +24,11 @@ impl Flusher {
         let id = id.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the table has no such key"))?;
         self.table.write(|writer| {
             let stored = writer.rows.get(id.to_key()).map_err(redb_error)?;
-            let mut encoded = stored.map(|row| row.value().to_vec()).unwrap_or_default();
-            let value_len = RowRef::decode(&encoded)?.value.len();
+            let stored = stored.map(|row| row.value().to_vec()).unwrap_or_default();
+            let row = StoredRow::decode(&stored)?;
+            // The damaged row is stored without compression, so that it can still be read.
+            let (mut encoded, value_len) = (row.expand()?.into_owned(), row.value_len());
+            meta.saved_bytes = meta.saved_bytes.saturating_sub(row.bytes().saved);
             let middle = encoded.len() - value_len.div_ceil(2);
             let Some(byte) = encoded.get_mut(middle) else {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "an empty value has no bits to flip"));

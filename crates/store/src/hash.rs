@@ -19,8 +19,9 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::mpsc;
 
+use super::compression::StoredRow;
 use super::idempotency::HEAD_BYTES;
-use super::row::{RowId, RowRef};
+use super::row::RowId;
 use super::state::SharedStore;
 use super::table::{AnswersRange, RowsRange, View, redb_error};
 use super::tail::TailEntry;
@@ -168,8 +169,7 @@ impl StateHasher {
                 return Ok(Some(self.pass.hasher.finalize().into()));
             };
             let (id, encoded) = entry.map_err(redb_error)?;
-            self.pass.row(RowId::from_key(id.value()), encoded.value())?;
-            bytes += encoded.value().len();
+            bytes += self.pass.row(RowId::from_key(id.value()), encoded.value())?;
             if bytes >= STEP_BYTES {
                 break;
             }
@@ -248,9 +248,11 @@ impl Pass {
         self.hasher.update(&stored[..stored.len().min(HEAD_BYTES)]);
     }
 
-    fn row(&mut self, id: RowId, encoded: &[u8]) -> io::Result<()> {
+    /// Takes a row of the table or a canonical encoding. Returns the number of bytes that it has looked at.
+    fn row(&mut self, id: RowId, row: &[u8]) -> io::Result<usize> {
+        let (stored, stored_len) = (StoredRow::decode(row)?, row.len());
         if id.revision <= self.compacted {
-            let row = RowRef::decode(encoded)?;
+            let row = stored.without_value();
             // Rows that a swept row replaced are already removed. To remember such rows would only
             // cost memory.
             if id > self.swept
@@ -259,13 +261,15 @@ impl Pass {
                 self.replaced.insert(previous);
             }
             if self.replaced.remove(&id) || row.is_tombstone() {
-                return Ok(());
+                return Ok(stored_len);
             }
         }
+
+        let encoded = stored.expand()?;
         self.hasher.update(&id.revision.to_le_bytes());
         self.hasher.update(&id.sub.to_le_bytes());
         self.hasher.update(&(encoded.len() as u64).to_le_bytes());
-        self.hasher.update(encoded);
-        Ok(())
+        self.hasher.update(&encoded);
+        Ok(encoded.len())
     }
 }

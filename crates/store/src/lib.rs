@@ -23,8 +23,9 @@
 //! 1. `apply` decides what a command means. The key `index` alone is enough for most commands.
 //! 2. The row is added to the `tail`, in memory. Readers see the row when the whole log entry is
 //!    applied.
-//! 3. The `worker` copies the tail to the `table` about every 250 ms. The worker never copies an
-//!    entry that the log does not have on disk, because after a crash the log brings the tail back.
+//! 3. The `worker` copies the tail to the `table`, with `compression` of large values, when the `schedule`
+//!    says so. It never copies an entry that the log does not have on disk, because after a crash the
+//!    log brings the tail back.
 //! 4. `read` finds rows through the index, and takes them from the tail or the table.
 //! 5. A compaction first forgets rows logically: `apply` refuses older reads at once. The worker
 //!    removes the rows from the table later, step by step.
@@ -56,6 +57,7 @@ mod backend;
 mod backup;
 mod check;
 mod checkpoint;
+mod compression;
 mod damage;
 mod follow;
 mod found;
@@ -65,6 +67,7 @@ mod histories;
 mod idempotency;
 mod index;
 mod leases;
+mod meta;
 mod order;
 mod part;
 mod pins;
@@ -79,6 +82,7 @@ mod reply;
 mod row;
 mod salvage;
 mod scan;
+mod schedule;
 mod scrub;
 mod snapshot;
 mod sort;
@@ -192,10 +196,10 @@ impl Store {
         let state = StoreState::open(Arc::new(table.view()?), checkpoint, workers)?;
         let shared = Arc::new(SharedStore::new(state, disk, table.damage.clone(), metrics));
         if shared.state.read().view.meta.needs_sweep() {
-            shared.schedule();
+            shared.schedule.flush_soon();
         }
         let worker = worker::start(workers, shared.clone(), table);
-        let timer = tokio::spawn(worker::trigger(shared.clone(), worker.clone())).abort_handle();
+        let timer = tokio::spawn(schedule::trigger(shared.clone(), worker.clone())).abort_handle();
         Ok(Self { inner: Arc::new(Inner { shared, worker, timer }) })
     }
 
@@ -205,7 +209,7 @@ impl Store {
     /// rows that were only read.
     pub fn apply(&self, at: LogId, batch: &CommandBatch, answering: bool) -> io::Result<Vec<Reply>> {
         batch.commands.iter().for_each(|command| self.count(command));
-        self.apply_entry(at, |state| {
+        self.apply_entry(at, !batch.is_only_ticks(), |state| {
             state.answering = answering;
             state.apply_batch(batch)
         })
@@ -218,11 +222,11 @@ impl Store {
     }
 
     pub fn apply_blank(&self, at: LogId) -> io::Result<()> {
-        self.apply_entry(at, |_| Ok(()))
+        self.apply_entry(at, true, |_| Ok(()))
     }
 
     pub fn apply_membership(&self, at: LogId, bytes: Bytes) -> io::Result<()> {
-        self.apply_entry(at, |state| {
+        self.apply_entry(at, true, |state| {
             state.applied.membership = AppliedMembership { at: Some(at), bytes };
             Ok(())
         })
@@ -231,12 +235,13 @@ impl Store {
     fn apply_entry<T>(
         &self,
         at: LogId,
+        needs_flush: bool,
         work: impl FnOnce(&mut Applying<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
         let started = Instant::now();
         let shared = &self.inner.shared;
         shared.check()?;
-        let (reply, tail_bytes) = {
+        let (reply, tail_bytes, is_urgent) = {
             let mut state = Applying::new(shared.state.write());
             // An entry that fails half way does not reach `end_entry`, so none of its changes can
             // be flushed.
@@ -245,9 +250,13 @@ impl Store {
             state.end_entry(at);
             shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);
             shared.tail_bytes.store(state.tail.backlog_bytes(), Ordering::Relaxed);
-            (reply, state.tail.bytes())
+            (reply, state.tail.bytes(), state.needs_flush_soon())
         };
-        shared.schedule();
+        if is_urgent {
+            shared.schedule.flush_soon();
+        } else if needs_flush {
+            shared.schedule.flush_later();
+        }
         if tail_bytes > FLUSH_EARLY_BYTES && !shared.early.swap(true, Ordering::AcqRel) {
             self.inner.worker.send(Job::Flush(None));
         }
@@ -293,6 +302,18 @@ impl Store {
     /// Returns as soon as [`Store::damage_found`] has a result.
     pub async fn until_damaged(&self) -> String {
         self.inner.shared.damage.found().await
+    }
+
+    /// Notes damage if changes wait for a flush, and another file was copied over the table. The flush would notice
+    /// that, too, but may be seconds away. Blocks on the disk.
+    pub fn verify_header(&self) {
+        let shared = &self.inner.shared;
+        let file = Some(shared.state.read())
+            .filter(|state| !state.tail.is_empty())
+            .map(|state| state.view.file.clone());
+        if let Some(Err(error)) = file.map(|file| file.verify_header()) {
+            shared.damage.note(error);
+        }
     }
 
     /// Begins a pass that verifies the whole file of the table.
@@ -483,7 +504,7 @@ impl Store {
             let now = reached();
             if now == before {
                 // A reader holds the sweep back.
-                tokio::time::sleep(worker::STEP_PAUSE).await;
+                tokio::time::sleep(schedule::STEP_PAUSE).await;
             }
             before = now;
         }
@@ -505,6 +526,11 @@ impl Store {
             disk_bytes: state.view.disk_bytes().unwrap_or(0),
             row_bytes: state.view.meta.row_bytes + state.tail.bytes(),
         }
+    }
+
+    /// The part of [`StoreStats::row_bytes`] that compression saves in this node's table.
+    pub fn saved_bytes(&self) -> u64 {
+        self.inner.shared.state.read().view.meta.saved_bytes
     }
 
     /// The number of rows that hold no current value: replaced values and deletions.

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::compression::RowBytes;
 use super::row::RowId;
 use super::table::Table;
 
@@ -35,26 +36,27 @@ impl Part {
 /// A table that gets its rows part by part.
 pub(super) struct Filling<'a> {
     table: &'a Table,
-    row_bytes: u64,
+    compresses: bool,
+    added: RowBytes,
     synced_bytes: u64,
 }
 
 impl<'a> Filling<'a> {
-    pub fn of(table: &'a Table) -> Self {
-        Self { table, row_bytes: 0, synced_bytes: 0 }
+    pub fn of(table: &'a Table, compresses: bool) -> Self {
+        Self { table, compresses, added: RowBytes::default(), synced_bytes: 0 }
     }
 
     /// Adds a part. Returns true when a [`Table::sync`] is due.
     pub fn add(&mut self, part: &Part) -> io::Result<bool> {
-        self.row_bytes += self.table.fill(part)?;
-        let is_due = self.row_bytes - self.synced_bytes >= SYNC_BYTES;
+        self.added += self.table.fill(part, self.compresses)?;
+        let is_due = self.added.canonical - self.synced_bytes >= SYNC_BYTES;
         if is_due {
-            self.synced_bytes = self.row_bytes;
+            self.synced_bytes = self.added.canonical;
         }
         Ok(is_due)
     }
 
-    pub fn row_bytes(&self) -> u64 {
-        self.row_bytes
+    pub fn row_bytes(&self) -> RowBytes {
+        self.added
     }
 }

@@ -60,7 +60,7 @@ impl Drop for Pin {
         }
         // `holds_sweep` is set under the lock that this function still holds.
         if self.shared.pins.holds_sweep.swap(false, Ordering::Relaxed) {
-            self.shared.schedule();
+            self.shared.schedule.flush_soon();
         }
     }
 }

@@ -5,7 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
-use super::row::{RowId, RowRef};
+use super::compression::StoredRow;
+use super::row::RowId;
 use super::scan::Found;
 use super::state::{SharedStore, StoreState};
 use super::table::{View, redb_error};
@@ -150,7 +151,7 @@ fn find_replaced(state: &StoreState, row: &HistoryRow, oldest: Revision) -> Opti
 fn before_revision(view: &View, revision: Revision, id: RowId) -> io::Result<Option<RowId>> {
     let mut before = Some(id);
     while let Some(id) = before.filter(|id| id.revision == revision) {
-        before = view.row(id, |row| row.previous)?;
+        before = view.row_without_value(id, |row| row.previous)?;
     }
     Ok(before)
 }
@@ -207,8 +208,8 @@ impl Page {
         for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
             let (id, encoded) = entry.map_err(redb_error)?;
             let id = RowId::from_key(id.value());
-            let row = RowRef::decode(encoded.value())?;
-            if !self.push(id, || row.to_row().to_history(id)) {
+            let row = StoredRow::decode(encoded.value())?;
+            if !row.read(|row| self.push(id, || row.to_row().to_history(id)))? {
                 return Ok(false);
             }
         }

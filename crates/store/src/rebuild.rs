@@ -3,18 +3,19 @@
 //! redb reuses free pages, but never makes its file smaller. So the rows are copied into a new
 //! database beside the old one, in steps. The worker flushes as usual between two steps. At the end
 //! the new database replaces the old one, as with a snapshot. No sweep runs meanwhile, so rows are
-//! only added at the end.
+//! only added at the end. Rows from before the cluster allowed compression get it on the way.
 
 use std::io;
 
 use redb::ReadableTable as _;
 
+use super::compression::{RowBytes, StoredRow};
 use super::row::RowId;
 use super::table::{Table, View, redb_error};
 use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
-const STEP_BYTES: usize = if cfg!(test) { 10_000 } else { 4 * 1024 * 1024 };
+const STEP_BYTES: u64 = if cfg!(test) { 10_000 } else { 4 * 1024 * 1024 };
 /// A file smaller than this, in bytes, is left as it is.
 const LEAST_BYTES: u64 = if cfg!(test) { 2_000_000 } else { 64 * 1024 * 1024 };
 /// A file may be this many times as large as its rows. A new file is up to twice as large.
@@ -32,19 +33,20 @@ pub(super) struct Rebuilding {
     table: Table,
     /// The last row that was copied.
     reached: RowId,
+    copied: RowBytes,
 }
 
 impl Rebuilding {
     pub fn begin(old: &Table) -> io::Result<Self> {
-        Ok(Self { table: old.successor()?, reached: RowId::default() })
+        Ok(Self { table: old.successor()?, reached: RowId::default(), copied: RowBytes::default() })
     }
 
     /// Copies some rows. Returns true if no rows are left.
     pub fn step(&mut self, view: &View) -> io::Result<bool> {
         let first = RowId { sub: self.reached.sub.saturating_add(1), ..self.reached };
         let (mut copied, mut reached, mut is_whole) = (0, self.reached, true);
-        self.table.write(|writer| {
-            writer.append(|end| {
+        self.copied += self.table.write(|writer| {
+            let added = writer.append(view.meta.compresses(), |end| {
                 for entry in view.rows_between(first, RowId::last_of(Revision::MAX))? {
                     let (id, encoded) = entry.map_err(redb_error)?;
                     if copied >= STEP_BYTES {
@@ -53,11 +55,11 @@ impl Rebuilding {
                     }
                     reached = RowId::from_key(id.value());
                     end.add(reached, encoded.value())?;
-                    copied += encoded.value().len();
+                    copied += StoredRow::decode(encoded.value())?.bytes().canonical;
                 }
                 Ok(())
             })?;
-            Ok((view.meta.clone(), ()))
+            Ok((view.meta.clone(), added))
         })?;
         self.reached = reached;
         Ok(is_whole)
@@ -81,7 +83,9 @@ impl Rebuilding {
             debug_assert_eq!(writer.rows.last().map_err(redb_error)?.map(|(id, _)| id.value()), {
                 view.last_row()?.map(|(id, _)| id.to_key())
             });
-            Ok((view.meta.clone().in_new_table(), ()))
+            let mut meta = view.meta.clone().in_new_table();
+            meta.set_rows(self.copied);
+            Ok((meta, ()))
         })?;
         self.table.publish()?;
         Ok(self.table)

@@ -1,7 +1,7 @@
 //! Rows and their encoding. A row is one change of one key.
 //!
-//! The encoding is canonical: each row has exactly one. So the same bytes serve the table, the
-//! snapshot and the state hash. `docs/internals/format.md` has the layout.
+//! The encoding is canonical: each row has exactly one. So the same bytes serve the snapshot, the
+//! state hash and, before `compression`, the table. `docs/internals/format.md` has the layout.
 
 use std::io;
 
@@ -168,7 +168,12 @@ impl<'a> RowRef<'a> {
         let (create_revision, version, lease) = (number()?, number()?, number()?.cast_signed());
         let key_len = usize::try_from(number()?).map_err(|_| damaged())?;
         let (key, value) = rest.split_at_checked(key_len).ok_or_else(damaged)?;
-        let previous = (previous.revision > 0).then_some(previous);
+        let previous = match previous {
+            RowId { revision: 0, sub: 0 } => None,
+            // A compressed row begins like this.
+            RowId { revision: 0, .. } => return Err(damaged()),
+            previous => Some(previous),
+        };
         Ok(Self { previous, key, create_revision, version, lease, value })
     }
 

@@ -14,7 +14,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::row::{RowId, RowRef};
+use super::row::RowId;
 use super::sort::{Sorted, Sorter};
 use super::state::StoreState;
 use super::table::View;
@@ -46,9 +46,7 @@ impl Found {
         match self {
             Found::InTail(kv) if keys_only => Ok(KeyValue { value: Bytes::new(), ..kv }),
             Found::InTail(kv) => Ok(kv),
-            Found::InTable(id) if keys_only => {
-                view.row(id, |row| RowRef { value: &[], ..row }.to_key_value(id))
-            }
+            Found::InTable(id) if keys_only => view.row_without_value(id, |row| row.to_key_value(id)),
             Found::InTable(id) => view.key_value(id),
         }
     }

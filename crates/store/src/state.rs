@@ -8,17 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use tokio::sync::Notify;
 
 use super::backend::Damage;
 use super::checkpoint::Checkpoint;
+use super::compression::StoredRow;
 use super::hash::Marks;
 use super::idempotency::Answers;
 use super::index::{Key, KeyIndex, Latest, Unordered};
 use super::leases::Leases;
+use super::meta::Meta;
 use super::pins::Pins;
-use super::row::{RowId, RowRef};
-use super::table::{Meta, View, redb_error};
+use super::row::RowId;
+use super::schedule::Schedule;
+use super::table::{View, redb_error};
 use super::tail::{Tail, TailEntry};
 use super::times::Times;
 use super::types::{AppliedState, KeyValue, ReadError};
@@ -97,7 +99,7 @@ impl StoreState {
             let start = RowId::first_of(upto.saturating_add(1));
             for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
                 let (id, encoded) = entry.map_err(redb_error)?;
-                let row = RowRef::decode(encoded.value())?;
+                let row = StoredRow::decode(encoded.value())?.without_value();
                 let latest = Latest::of(RowId::from_key(id.value()), &row);
                 versions.push((Key::from(row.key), latest, row.lease));
                 if versions.len() == VERSIONS_A_STEP {
@@ -205,11 +207,7 @@ pub(super) struct SharedStore {
     pub damage: Damage,
     /// The log's durable index plus one, or 0 if nothing is durable.
     log_durable_end: AtomicU64,
-    /// Wakes the timer that triggers the worker. `scheduled` is true once the timer was woken.
-    pub wake: Notify,
-    pub scheduled: AtomicBool,
-    /// Ends the timer's pause, because a flush has left entries behind.
-    pub behind: Notify,
+    pub schedule: Schedule,
     /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
     /// True if an early flush was requested because the tail is long.
@@ -237,9 +235,7 @@ impl SharedStore {
             failed: OnceLock::new(),
             damage,
             log_durable_end: AtomicU64::new(0),
-            wake: Notify::new(),
-            behind: Notify::new(),
-            scheduled: AtomicBool::new(false),
+            schedule: Schedule::default(),
             tail_bytes: AtomicU64::new(0),
             early: AtomicBool::new(false),
             checkpointing: AtomicBool::new(false),
@@ -282,12 +278,5 @@ impl SharedStore {
         }
         let goal = self.pins.allow(meta.compacted);
         meta.sweep().is_behind(goal).then_some(goal)
-    }
-
-    /// Makes sure that the worker runs soon.
-    pub fn schedule(&self) {
-        if !self.scheduled.load(Ordering::Acquire) && !self.scheduled.swap(true, Ordering::AcqRel) {
-            self.wake.notify_one();
-        }
     }
 }

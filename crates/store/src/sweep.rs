@@ -32,9 +32,11 @@ use std::io;
 use bytes::Bytes;
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
-use super::row::{RowId, RowRef};
+use super::compression::{RowBytes, StoredRow};
+use super::meta::Meta;
+use super::row::RowId;
 use super::state::SharedStore;
-use super::table::{Meta, RowsWriter, redb_error};
+use super::table::{RowsWriter, redb_error};
 use bellwether_base::types::Revision;
 
 /// The least number of rows that one step looks at: about ten milliseconds of work. Tests use short
@@ -102,6 +104,7 @@ struct Seen {
     key: Bytes,
     previous: Option<RowId>,
     is_tombstone: bool,
+    bytes: RowBytes,
 }
 
 /// Runs one step of the sweep, and notes the progress in `meta`. If the step begins a new pass,
@@ -121,12 +124,15 @@ pub(super) fn step(
     let (mut here, mut before) = (Vec::new(), Vec::new());
     for some in seen.chunks(ROWS_A_LOCK) {
         let state = shared.state.read();
-        for Seen { id, key, previous, is_tombstone } in some {
+        for Seen { id, key, previous, is_tombstone, bytes } in some {
             let is_gone = match is_tombstone {
                 true => id.revision < sweep.goal,
                 false => state.index.find(key, Some(sweep.goal)) != Some(*id),
             };
-            here.extend(is_gone.then(|| (key.clone(), *id)));
+            if is_gone {
+                here.push((key.clone(), *id));
+                meta.remove_rows(*bytes);
+            }
             before.extend(previous.filter(|id| *id < sweep.began).map(|id| (key.clone(), id)));
         }
     }
@@ -134,20 +140,13 @@ pub(super) fn step(
     let mut gone = here.iter().map(|(_, id)| *id).peekable();
     if gone.peek().is_some() {
         let way = start.to_key()..=reached.to_key();
-        let mut row_bytes = 0;
-        let stays = |id, encoded: &[u8]| {
-            let is_gone = gone.next_if_eq(&RowId::from_key(id)).is_some();
-            row_bytes += if is_gone { encoded.len() as u64 } else { 0 };
-            !is_gone
-        };
-        rows.retain_in(way, stays).map_err(redb_error)?;
-        meta.row_bytes = meta.row_bytes.saturating_sub(row_bytes);
+        rows.retain_in(way, |id, _| gone.next_if_eq(&RowId::from_key(id)).is_none()).map_err(redb_error)?;
     }
     before.sort_unstable_by_key(|(_, id)| *id);
     for (_, id) in &before {
-        let removed = rows.remove(id.to_key()).map_err(redb_error)?;
-        let row_bytes = removed.map_or(0, |encoded| encoded.value().len() as u64);
-        meta.row_bytes = meta.row_bytes.saturating_sub(row_bytes);
+        if let Some(removed) = rows.remove(id.to_key()).map_err(redb_error)? {
+            meta.remove_rows(StoredRow::decode(removed.value())?.bytes());
+        }
     }
     here.append(&mut before);
     meta.set_sweep(Sweep { reached, ..sweep });
@@ -158,10 +157,17 @@ fn look(rows: &RowsWriter<'_>, start: RowId, end: RowId, most: usize) -> io::Res
     let mut seen = Vec::new();
     for entry in rows.range(start.to_key()..=end.to_key()).map_err(redb_error)?.take(most) {
         let (id, encoded) = entry.map_err(redb_error)?;
-        let row = RowRef::decode(encoded.value())?;
+        let stored = StoredRow::decode(encoded.value())?;
+        let row = stored.without_value();
         let (key, previous) = (Bytes::copy_from_slice(row.key), row.previous);
         let is_tombstone = row.is_tombstone();
-        seen.push(Seen { id: RowId::from_key(id.value()), key, previous, is_tombstone });
+        seen.push(Seen {
+            id: RowId::from_key(id.value()),
+            key,
+            previous,
+            is_tombstone,
+            bytes: stored.bytes(),
+        });
     }
     Ok(seen)
 }

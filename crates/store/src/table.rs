@@ -9,38 +9,29 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use prost::Message;
-use rand::Rng as _;
 use redb::{CursorMut, Database, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, TableDefinition};
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
-use super::alarms::{Alarms, StoredAlarm};
 use super::backend::{Backend, Damage};
+use super::compression::{RowBytes, RowCompressor, StoredRow};
 use super::idempotency::AnswerHead;
+use super::meta::{FORMAT, Meta};
 use super::part::Part;
 use super::recent::RecentRows;
 use super::row::{RowId, RowRef};
 use super::sweep::Sweep;
 use super::times::Moment;
-use super::types::{AppliedMembership, AppliedState, KeyValue, Lease};
-use super::users::Users;
+use super::types::{AppliedState, KeyValue, Lease};
 use super::verified::Verified;
-use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
 pub(super) use bellwether_base::error::invalid;
-use bellwether_base::proto::log;
-use bellwether_base::types::{LogId, Revision};
+use bellwether_base::types::Revision;
 
 pub(super) const STATE_FILE: &str = "state.redb";
 /// A database that is being made. The file is renamed to [`STATE_FILE`] once it is complete and on
 /// disk. If a start finds this file, a crash left it, and it is removed.
 pub(super) const NEW_STATE_FILE: &str = "state.redb.new";
-/// The format of the encoded rows and of the record beside them.
-pub(super) const FORMAT: u32 = 2;
-/// The format without leases. A table in this format can be read, and is then upgraded to
-/// [`FORMAT`].
-const FORMAT_WITHOUT_LEASES: u32 = 1;
 /// The size of redb's page cache, in bytes. The cache holds the upper levels of the tree for tens
 /// of millions of rows, and the operating system caches the rest. An idle node may use 25 MB in
 /// all.
@@ -67,34 +58,47 @@ pub(super) struct Writer<'txn> {
 /// Adds rows after the last row of the table.
 pub(super) struct Appender<'a> {
     end: CursorMut<'a, (u64, u32), &'static [u8]>,
-    row_bytes: u64,
+    /// `None` if this table must not have compressed rows.
+    compressor: Option<RowCompressor>,
+    added: RowBytes,
 }
 
 impl Appender<'_> {
-    pub fn add(&mut self, id: RowId, encoded: &[u8]) -> io::Result<()> {
-        self.end.insert_before(id.to_key(), encoded).map_err(redb_error)?;
-        self.row_bytes += encoded.len() as u64;
+    /// Takes a canonical encoding, or a row as another table has it.
+    pub fn add(&mut self, id: RowId, row: &[u8]) -> io::Result<()> {
+        let stored = match &mut self.compressor {
+            Some(compressor) => compressor.compress(row)?,
+            None => row,
+        };
+        self.end.insert_before(id.to_key(), stored).map_err(redb_error)?;
+        self.added += StoredRow::decode(stored)?.bytes();
         Ok(())
     }
 }
 
-/// Adds rows after all others, and returns their size in bytes. Inserts would be slower, because
-/// each insert searches for its place.
+/// Adds rows after all others, and returns their size. Inserts would be slower, because each insert searches
+/// for its place.
 fn append(
     rows: &mut RowsWriter<'_>,
+    compresses: bool,
     add: impl FnOnce(&mut Appender<'_>) -> io::Result<()>,
-) -> io::Result<u64> {
+) -> io::Result<RowBytes> {
     let end = rows.upper_bound_mut(Bound::<(u64, u32)>::Unbounded).map_err(redb_error)?;
-    let mut appender = Appender { end, row_bytes: 0 };
+    let compressor = compresses.then(RowCompressor::default);
+    let mut appender = Appender { end, compressor, added: RowBytes::default() };
     add(&mut appender)?;
     appender.end.close().map_err(redb_error)?;
-    Ok(appender.row_bytes)
+    Ok(appender.added)
 }
 
 impl Writer<'_> {
     /// See [`append`].
-    pub fn append(&mut self, add: impl FnOnce(&mut Appender<'_>) -> io::Result<()>) -> io::Result<u64> {
-        append(&mut self.rows, add)
+    pub fn append(
+        &mut self,
+        compresses: bool,
+        add: impl FnOnce(&mut Appender<'_>) -> io::Result<()>,
+    ) -> io::Result<RowBytes> {
+        append(&mut self.rows, compresses, add)
     }
 
     /// Adds or replaces a lease, or removes it if `lease` is `None`.
@@ -133,153 +137,6 @@ impl Writer<'_> {
 
 pub(super) type RowsRange = OwnedRange<(u64, u32), &'static [u8]>;
 pub(super) type AnswersRange = OwnedRange<u64, &'static [u8]>;
-
-/// Describes the state that the rows belong to. This record is also the header of a snapshot.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Meta {
-    #[prost(uint32, tag = "1")]
-    pub format: u32,
-    #[prost(message, optional, tag = "2")]
-    applied: Option<StoredLogId>,
-    #[prost(message, optional, tag = "3")]
-    membership_at: Option<StoredLogId>,
-    #[prost(bytes = "bytes", tag = "4")]
-    membership: Bytes,
-    #[prost(uint64, tag = "5")]
-    pub revision: Revision,
-    /// The logical compaction: reads below this revision are refused.
-    #[prost(uint64, tag = "6")]
-    pub compacted: Revision,
-    /// The progress of the physical compaction: [`Sweep::reached`].
-    #[prost(uint64, tag = "7")]
-    swept_revision: Revision,
-    #[prost(uint32, tag = "8")]
-    swept_sub: u32,
-    #[prost(uint64, tag = "9")]
-    pub lease_clock_ms: u64,
-    /// A random number that identifies the table. Other files about its rows, such as a checkpoint,
-    /// name this number. 0 in a snapshot, and in a table that an older version wrote.
-    #[prost(uint64, tag = "10")]
-    pub generation: u64,
-    /// [`Sweep::began`]
-    #[prost(uint64, tag = "11")]
-    sweep_began_revision: Revision,
-    #[prost(uint32, tag = "12")]
-    sweep_began_sub: u32,
-    /// [`Sweep::goal`]
-    #[prost(uint64, tag = "13")]
-    sweep_goal: Revision,
-    #[prost(message, repeated, tag = "14")]
-    alarms: Vec<StoredAlarm>,
-    #[prost(bool, tag = "15")]
-    was_compacted: bool,
-    #[prost(message, optional, tag = "16")]
-    users: Option<log::Users>,
-    /// The size of all encoded rows, in bytes.
-    #[prost(uint64, tag = "17")]
-    pub row_bytes: u64,
-    #[prost(uint32, tag = "18")]
-    newest_entry_format: u32,
-    /// Whether the table `times` is complete. Older versions do not fill it, and drop this field.
-    #[prost(bool, tag = "19")]
-    pub has_times: bool,
-    /// In a snapshot, the times of the revisions. A table has them in `times`.
-    #[prost(sint64, repeated, tag = "20")]
-    pub packed_times: Vec<i64>,
-    /// Whether this state came as a snapshot, and no entry was applied since. Only then may the log lack it.
-    #[prost(bool, tag = "21")]
-    pub is_received: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-struct StoredLogId {
-    #[prost(uint64, tag = "1")]
-    term: u64,
-    #[prost(uint64, tag = "2")]
-    index: u64,
-}
-
-impl Meta {
-    pub fn new(
-        applied: &AppliedState,
-        revision: Revision,
-        compacted: Revision,
-        sweep: Sweep,
-        lease_clock_ms: u64,
-    ) -> Self {
-        let stored = |id: LogId| StoredLogId { term: id.term, index: id.index };
-        let mut meta = Self {
-            format: FORMAT,
-            applied: applied.last.map(stored),
-            membership_at: applied.membership.at.map(stored),
-            membership: applied.membership.bytes.clone(),
-            alarms: applied.alarms.store(),
-            users: applied.users.all().cloned(),
-            was_compacted: applied.was_compacted,
-            newest_entry_format: applied.format,
-            has_times: true,
-            revision,
-            compacted,
-            lease_clock_ms,
-            ..Self::default()
-        };
-        meta.set_sweep(sweep);
-        meta
-    }
-
-    /// This record for the table with that generation, or for no table if `generation` is 0.
-    pub fn in_table(self, generation: u64) -> Self {
-        Self { generation, ..self }
-    }
-
-    /// This record for a new table, with a new generation.
-    pub fn in_new_table(self) -> Self {
-        self.in_table(rng().next_u64().max(1))
-    }
-
-    pub fn applied(&self) -> AppliedState {
-        let log_id = |id: StoredLogId| LogId { term: id.term, index: id.index };
-        let membership =
-            AppliedMembership { at: self.membership_at.map(log_id), bytes: self.membership.clone() };
-        let alarms = Alarms::load(&self.alarms);
-        let users = self.users.clone().map_or_else(Users::default, Users::of);
-        let was_compacted = self.was_compacted || self.compacted > 0;
-        let (last, format) = (self.applied.map(log_id), self.newest_entry_format);
-        AppliedState { last, membership, alarms, users, was_compacted, format }
-    }
-
-    pub fn sweep(&self) -> Sweep {
-        Sweep {
-            began: RowId { revision: self.sweep_began_revision, sub: self.sweep_began_sub },
-            reached: RowId { revision: self.swept_revision, sub: self.swept_sub },
-            goal: self.sweep_goal,
-        }
-    }
-
-    pub fn set_sweep(&mut self, Sweep { began, reached, goal }: Sweep) {
-        (self.sweep_began_revision, self.sweep_began_sub) = (began.revision, began.sub);
-        (self.swept_revision, self.swept_sub) = (reached.revision, reached.sub);
-        self.sweep_goal = goal;
-    }
-
-    /// Whether the sweep has rows left to look at.
-    pub fn needs_sweep(&self) -> bool {
-        self.sweep().is_behind(self.compacted)
-    }
-
-    /// Decodes the record. Fails if a newer version wrote it.
-    pub fn read(bytes: &[u8]) -> io::Result<Self> {
-        let meta = Self::decode(bytes).map_err(invalid)?;
-        if ![FORMAT, FORMAT_WITHOUT_LEASES].contains(&meta.format) {
-            let found = meta.format;
-            let why = format!(
-                "the state has format {found}, this version reads {FORMAT}: use the version that wrote it"
-            );
-            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
-        }
-        Ok(meta)
-    }
-}
 
 /// Converts an error of redb. An I/O error stays as it was.
 pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
@@ -349,12 +206,16 @@ impl Table {
         }
         let view = self.view()?;
         let is_counted = meta.row_bytes > 0 || view.row_count()? == 0;
-        if meta.format == FORMAT && meta.generation != 0 && is_counted {
+        if meta.format >= FORMAT && meta.generation != 0 && is_counted {
             return Ok(());
         }
-        let row_bytes = view.all_rows()?.map(|entry| Ok(entry.map_err(redb_error)?.1.value().len() as u64));
-        let row_bytes = row_bytes.sum::<io::Result<u64>>()?;
-        self.write(|_| Ok((Meta { format: FORMAT, row_bytes, ..meta }.in_new_table(), ())))
+        let mut rows = RowBytes::default();
+        for entry in view.all_rows()? {
+            rows += StoredRow::decode(entry.map_err(redb_error)?.1.value())?.bytes();
+        }
+        meta.format = meta.format.max(FORMAT);
+        meta.set_rows(rows);
+        self.write(|_| Ok((meta.in_new_table(), ())))
     }
 
     /// Makes an empty database beside the current one. The new one is invisible until
@@ -411,15 +272,15 @@ impl Table {
     }
 
     /// Adds a part of the rows to a table that no reader sees yet, and returns the size of these
-    /// rows in bytes. The rows are on disk after the next [`Table::write`].
+    /// rows. The rows are on disk after the next [`Table::write`].
     ///
     /// Each part has its own transaction. A single transaction for all parts would write each page
     /// twice and read it in between. For the checksum, redb reads a page again that has left the
     /// cache before the commit.
-    pub fn fill(&self, part: &Part) -> io::Result<u64> {
+    pub fn fill(&self, part: &Part, compresses: bool) -> io::Result<RowBytes> {
         self.fill_some(|txn| {
             let mut rows = txn.open_table(ROWS).map_err(redb_error)?;
-            append(&mut rows, |end| part.rows().try_for_each(|(id, row)| end.add(id, row)))
+            append(&mut rows, compresses, |end| part.rows().try_for_each(|(id, row)| end.add(id, row)))
         })
     }
 
@@ -483,13 +344,18 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Reads a row. The row must exist, because the index and the view always match.
-    pub fn row<T>(&self, id: RowId, read: impl FnOnce(RowRef<'_>) -> T) -> io::Result<T> {
-        let encoded = self.rows.get(id.to_key()).map_err(redb_error)?;
-        let encoded = encoded.ok_or_else(|| {
+    /// Reads a row with an empty value.
+    pub fn row_without_value<T>(&self, id: RowId, read: impl FnOnce(RowRef<'_>) -> T) -> io::Result<T> {
+        self.stored_row(id, |row| Ok(read(row.without_value())))
+    }
+
+    /// The row must exist, because the index and the view always match.
+    fn stored_row<T>(&self, id: RowId, read: impl FnOnce(StoredRow<'_>) -> io::Result<T>) -> io::Result<T> {
+        let stored = self.rows.get(id.to_key()).map_err(redb_error)?;
+        let stored = stored.ok_or_else(|| {
             invalid(format!("{STATE_FILE} lacks row {}.{}, which the index names", id.revision, id.sub))
         })?;
-        Ok(read(RowRef::decode(encoded.value())?))
+        read(StoredRow::decode(stored.value())?)
     }
 
     /// Reads a row as a client sees it.
@@ -497,12 +363,12 @@ impl View {
         if let Some(row) = self.recent.get(id) {
             return Ok(row);
         }
-        let row = self.row(id, |row| row.to_key_value(id))?;
+        let row = self.stored_row(id, |row| row.read(|row| row.to_key_value(id)))?;
         self.recent.add(id, row.clone());
         Ok(row)
     }
 
-    /// The encoded rows from `start` to `end`, both included, in order. `rev` reverses the order.
+    /// The [`StoredRow`]s from `start` to `end`, both included, in order. `rev` reverses the order.
     pub fn rows_between(&self, start: RowId, end: RowId) -> io::Result<RowsRange> {
         self.rows.range_owned(start.to_key()..=end.to_key()).map_err(redb_error)
     }

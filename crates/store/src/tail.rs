@@ -55,6 +55,8 @@ pub(super) struct Tail {
     rows: u64,
     bytes: u64,
     tombstone_bytes: u64,
+    /// The number of `entries` with a mark.
+    marks: usize,
 }
 
 impl Tail {
@@ -74,6 +76,10 @@ impl Tail {
 
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    pub fn has_mark(&self) -> bool {
+        self.marks > 0
     }
 
     /// Reserves memory for the rows of an entry with this many commands.
@@ -118,6 +124,7 @@ impl Tail {
         let tombstone_bytes = std::mem::take(&mut self.open_tombstone_bytes);
         self.tombstone_bytes += tombstone_bytes;
         let mark = self.open_mark.take();
+        self.marks += usize::from(mark.is_some());
         self.entries.push_back(Arc::new(TailEntry { rows, mark, bytes, tombstone_bytes, ..entry }));
     }
 
@@ -177,6 +184,7 @@ impl Tail {
         self.rows -= dropped.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
         self.bytes -= dropped.iter().map(|entry| entry.bytes).sum::<u64>();
         self.tombstone_bytes -= dropped.iter().map(|entry| entry.tombstone_bytes).sum::<u64>();
+        self.marks -= dropped.iter().filter(|entry| entry.mark.is_some()).count();
         dropped
     }
 }

@@ -273,6 +273,6 @@ pub struct StoreStats {
     pub tail_rows: u64,
     pub tail_bytes: u64,
     pub disk_bytes: u64,
-    /// The size of all rows, including those that are not yet in the table.
+    /// The size of all rows before compression, including those that are not yet in the table.
     pub row_bytes: u64,
 }

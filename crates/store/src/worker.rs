@@ -2,12 +2,11 @@
 //!
 //! The worker flushes the tail, sweeps compacted rows, writes checkpoints and smaller files, and
 //! installs snapshots. The jobs run one after the other, so they need no locks against each other.
-//! A timer task triggers the worker while there is work. On an idle store nothing runs.
+//! The `schedule` triggers the worker while there is work. On an idle store nothing runs.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -15,27 +14,22 @@ use tokio::time::Instant;
 
 use super::checkpoint::{self, Writing};
 use super::hash::MarkedState;
+use super::meta::Meta;
 use super::rebuild::{self, Rebuilding};
 use super::snapshot::{INCOMING_FILE, ReceivedSnapshot};
 use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
-use super::table::{Meta, STATE_FILE, Table, View, invalid};
+use super::table::{STATE_FILE, Table, View, invalid};
 use super::tail::TailEntry;
 use bellwether_base::env::Workers;
 use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::workers::Worker;
 
-/// How long applied rows gather in the tail before a flush. Each flush costs two fsyncs, during
-/// which the log waits, and writes some pages that the next flush writes again.
-const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// A tail of this size, in bytes, is flushed at once. One transaction also has at most about this
 /// size, unless a single log entry is larger. Larger transactions would delay the log's fsyncs on
 /// the same disk.
 pub(super) const FLUSH_EARLY_BYTES: u64 = 8 * 1024 * 1024;
-/// The pause between two steps of a sweep or of a checkpoint. Reads and the log's fsyncs run in
-/// between.
-pub(super) const STEP_PAUSE: Duration = Duration::from_millis(20);
 /// A checkpoint is due when the next start would have to read this many rows, which takes half a
 /// second. Each checkpoint writes all versions of all keys. So the new rows must also be at least
 /// one part in [`CHECKPOINT_PART`] of them.
@@ -69,24 +63,6 @@ pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, table: Table) -
     workers.spawn("state", move |jobs| flusher.run(jobs))
 }
 
-/// Triggers the worker after a pause, whenever there is work.
-pub(super) async fn trigger(shared: Arc<SharedStore>, worker: Worker<Job>) {
-    loop {
-        shared.wake.notified().await;
-        let sweeps = shared.sweep_goal(&shared.state.read().view.meta).is_some();
-        let in_steps = sweeps
-            || shared.checkpointing.load(Ordering::Acquire)
-            || shared.rebuilding.load(Ordering::Acquire);
-        let pause = if in_steps { STEP_PAUSE } else { FLUSH_INTERVAL };
-        let _ = tokio::time::timeout(pause, shared.behind.notified()).await;
-        if !worker.send(Job::Flush(None)) {
-            // Without a worker the store would accept entries and never flush them.
-            shared.fail(worker_ended());
-            return;
-        }
-    }
-}
-
 pub(super) struct Flusher {
     pub(super) table: Table,
     pub(super) shared: Arc<SharedStore>,
@@ -115,7 +91,7 @@ impl Flusher {
                 Job::Damage(key, done) => drop(done.send(self.damage(&key))),
             }
         }
-        self.shared.scheduled.store(false, Ordering::Release);
+        self.shared.schedule.begin_flush();
         let result = self.guarded(Self::flush);
         for done in waiting {
             let _ = done.send(result.as_ref().copied().map_err(again));
@@ -148,7 +124,7 @@ impl Flusher {
 
         self.keep_checkpoint_up_with(self.new_rows - rows_before);
         if is_behind {
-            self.shared.behind.notify_one();
+            self.shared.schedule.skip_pause();
             return Ok(());
         }
         self.go_on_with_rebuild()
@@ -177,13 +153,14 @@ impl Flusher {
         }
         let swept = self.table.write(|writer| {
             let mut encoded = Vec::new();
-            meta.row_bytes += writer.append(|end| {
+            let added = writer.append(meta.compresses(), |end| {
                 entries.iter().flat_map(|entry| &entry.rows).try_for_each(|(id, row)| {
                     encoded.clear();
                     row.as_ref().encode(&mut encoded);
                     end.add(*id, &encoded)
                 })
             })?;
+            meta.add_rows(added);
             for entry in &entries {
                 entry.leases.iter().try_for_each(|(id, lease)| writer.put_lease(*id, *lease))?;
                 entry
@@ -235,6 +212,7 @@ impl Flusher {
                 let sweep = state.view.meta.sweep();
                 let mut meta = Meta::new(applied, last.revision, last.compacted, sweep, last.lease_clock_ms);
                 meta.row_bytes = state.view.meta.row_bytes;
+                meta.saved_bytes = state.view.meta.saved_bytes;
                 meta.in_table(state.view.meta.generation)
             }
         };
@@ -265,8 +243,11 @@ impl Flusher {
     fn schedule_rest(&self) {
         let state = self.shared.state.read();
         self.shared.early.store(state.tail.bytes() > FLUSH_EARLY_BYTES, Ordering::Release);
-        if !state.tail.is_empty() || self.shared.sweep_goal(&state.view.meta).is_some() {
-            self.shared.schedule();
+        let has_steps = self.writing.is_some() || self.rebuilding.is_some();
+        if has_steps || state.needs_flush_soon() || self.shared.sweep_goal(&state.view.meta).is_some() {
+            self.shared.schedule.flush_soon();
+        } else if !state.tail.is_empty() {
+            self.shared.schedule.flush_later();
         }
     }
 
@@ -290,7 +271,7 @@ impl Flusher {
             self.writing = None;
         }
         self.shared.checkpointing.store(!ended, Ordering::Release);
-        self.shared.schedule();
+        self.shared.schedule.flush_soon();
         !ended
     }
 
@@ -332,7 +313,7 @@ impl Flusher {
             false => self.rebuilding = Some(rebuilding),
         }
         self.shared.rebuilding.store(self.rebuilding.is_some(), Ordering::Release);
-        self.shared.schedule();
+        self.shared.schedule.flush_soon();
         Ok(())
     }
 
@@ -341,7 +322,7 @@ impl Flusher {
     fn is_rebuild_due(&self, view: &View) -> io::Result<bool> {
         let is_swept = self.writing.is_none() && self.shared.sweep_goal(&view.meta).is_none();
         let free_bytes = self.shared.disk.free_bytes();
-        Ok(is_swept && rebuild::is_due(view.disk_bytes()?, view.meta.row_bytes, free_bytes))
+        Ok(is_swept && rebuild::is_due(view.disk_bytes()?, view.meta.stored_bytes(), free_bytes))
     }
 
     fn take_over(&mut self, rebuilding: Rebuilding, view: &View) -> io::Result<()> {
@@ -391,7 +372,7 @@ impl Flusher {
             std::mem::replace(&mut *current, state)
         };
         drop(old);
-        self.shared.schedule();
+        self.shared.schedule.flush_soon();
         drop(snapshot);
         disk.remove(INCOMING_FILE)
     }

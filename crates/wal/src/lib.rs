@@ -183,15 +183,17 @@ impl Log {
         self.change_and_wait(|state, waiter| state.save_vote(vote, waiter)).await
     }
 
-    /// Saves the committed mark, in the order of the calls but without a sync of its own. A mark is
-    /// ignored if the log neither holds nor has purged the entry that the mark names.
+    /// Saves the committed mark with the next change. A mark is ignored if the log neither holds nor has
+    /// purged the entry that the mark names.
     pub fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
-        let mut state = self.0.state.lock();
-        if state.save_committed(committed)? && !state.linger() {
-            drop(state);
+        self.0.state.lock().save_committed(committed)
+    }
+
+    /// Writes the committed mark alone, without a sync, unless a change takes it along within a moment.
+    pub fn write_committed_soon(&self) {
+        if self.0.state.lock().begin_linger() {
             self.write_committed_later();
         }
-        Ok(())
     }
 
     /// Removes every entry after `last`, or all entries if `last` is `None`. The removal is durable

@@ -268,19 +268,17 @@ impl LogState {
         Ok(())
     }
 
-    /// Returns true if the mark is new and waits for a batch.
-    pub fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<bool> {
+    pub fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.check()?;
-        if committed == self.contents.committed() || !self.contents.set_committed(committed) {
-            return Ok(false);
+        if committed != self.contents.committed() && self.contents.set_committed(committed) {
+            self.committed_waits = true;
         }
-        self.committed_waits = true;
-        Ok(true)
+        Ok(())
     }
 
-    /// Notes that the caller starts the timer for the committed mark. Returns true if a timer runs already.
-    pub fn linger(&mut self) -> bool {
-        std::mem::replace(&mut self.lingering, true)
+    /// Returns true if the caller must start the timer for the committed mark: a mark waits, and no timer runs.
+    pub fn begin_linger(&mut self) -> bool {
+        self.committed_waits && !std::mem::replace(&mut self.lingering, true)
     }
 
     /// Notes that the timer has ended. Returns true if the mark still waits and the worker must be woken.

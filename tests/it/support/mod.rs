@@ -8,6 +8,7 @@ mod etcd;
 mod files;
 mod lab;
 mod measure;
+pub mod metrics;
 mod observer;
 mod program;
 mod proxy;

@@ -87,13 +87,14 @@ impl Watches {
                 Told::Events(events) => &events[..],
                 _ => &[],
             });
-            let events: BTreeMap<_, _> =
-                events.map(|event| ((event.revision, &event.key), &event.value)).collect();
+            let events: BTreeMap<_, _> = events
+                .map(|event| ((event.revision, &event.key), event.value.as_deref().map(str::trim_end)))
+                .collect();
             let complete = complete(watched);
             let mut known = changes.range(watched.start..).take_while(|(revision, _)| **revision <= complete);
             let left_out = known.find(|(revision, change)| {
                 let value = change.value.map(|value| value.to_string());
-                events.get(&(**revision, &change.key)) != Some(&&value)
+                events.get(&(**revision, &change.key)) != Some(&value.as_deref())
             });
             left_out.map(|(revision, change)| {
                 format!("{} was not told {change:?} at revision {revision}", watched.name)

@@ -26,6 +26,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const DEADLINE: &str = "2s";
 /// Ends calls to nodes that do not answer at all.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
+const PADDED_BYTES: usize = 1100;
 
 /// Numbers the operations of all clients. The number of an operation, its turn, selects the keys that it may
 /// use, and is also the value that it writes, so every value is written only once.
@@ -178,8 +179,11 @@ pub fn key_name(key: u64) -> String {
     format!("register-{key}")
 }
 
+/// Spaces make some values long enough for the table to compress them, and JSON ignores those.
 pub fn request(call: Call) -> Request {
-    let request = Request::new(call.method, call.target).body(call.body);
+    let is_padded = call.body.ends_with('7');
+    let body = if is_padded { format!("{:PADDED_BYTES$}", call.body) } else { call.body };
+    let request = Request::new(call.method, call.target).body(body);
     match call.header {
         Some((name, value)) => request.header(name, value),
         None => request,

@@ -73,7 +73,11 @@ impl EtcdFigures {
         let (stats, quota) = (self.0.stats(), self.0.quota_bytes());
         for (name, help, value) in [
             ("etcd_server_quota_backend_bytes", "The maximum size of the store in bytes", quota),
-            ("etcd_mvcc_db_total_size_in_bytes", "Bytes of the table on disk", stats.disk_bytes),
+            (
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Bytes of the table before compression",
+                self.0.uncompressed_disk_bytes(),
+            ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
                 "Bytes of keys and history in the table",

@@ -148,6 +148,7 @@ mod tests {
             RevokeLease,
             Compact,
             MoveLeader,
+            FinishUpgrade,
             AddMember,
             UpdateMember,
             RemoveMember,

@@ -17,7 +17,7 @@ use http::Method;
 use super::HttpSurface;
 use super::params::*;
 use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
-use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash};
+use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash, upgrade};
 use crate::handlers::keys::{
     changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
 };
@@ -326,6 +326,12 @@ routes! { |request, body, scrape|
         PLAIN.forwarding(Never),
         json::<leader::Moved>(),
         Box::pin(leader::post(request)).await;
+
+    FinishUpgrade: POST "/v1/upgrade/finish" [REDIRECT, TIMEOUT],
+        root("adopts the newest log format, which ends the possibility of a rollback"),
+        PLAIN.forwarding(Never),
+        json::<upgrade::UpgradeFinished>(),
+        Box::pin(upgrade::finish(request)).await;
 
     Members: GET "/v1/members" [],
         read("lists the members"),

@@ -26,8 +26,8 @@ const MIN_FREE_BYTES: u64 = 64 * MIB;
 /// Damage is rare, and a comparison reads the whole table with a tenth of a core. With a few minutes in
 /// between, nobody notices the comparisons, and a damaged node does not serve for long.
 const HASH_CHECK_INTERVAL_MS: u64 = 5 * 60 * 1000;
-/// A small table is verified often at next to no cost, and the rate limits the work for a large one.
-const SCRUB_INTERVAL_MS: u64 = 30 * 1000;
+/// A scrub bypasses the cache, so more of them would keep an idle disk busy. A start verifies the whole table, too.
+const SCRUB_INTERVAL_MS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Settings {

@@ -3,7 +3,7 @@
 //! The node's open files would go on working, so it would acknowledge writes that no later start can find. Each
 //! look asks whether the names still lead to these files, and whether the log still has the entry that was its last
 //! at the look before: `cp` over a directory keeps the files, and changes only their contents. If the copy lacks the
-//! newest segment, the table notices it instead, at its next commit.
+//! newest segment, the header of the table shows it instead.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,6 +15,7 @@ use bellwether_base::advice::MOVE_ASIDE;
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::{Workers, disk};
+use bellwether_store::Store;
 use bellwether_store::repair::has_damaged_file;
 use bellwether_wal::{Landmark, Log};
 
@@ -24,15 +25,23 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct DirectoryCheck {
     disk: Arc<FencedDisk>,
     log: Log,
+    store: Store,
     landmark: Mutex<Option<Landmark>>,
     loss: OnceLock<String>,
     has_damaged_table: AtomicBool,
 }
 
 impl DirectoryCheck {
-    pub fn new(disk: Arc<FencedDisk>, log: Log) -> Self {
+    pub fn new(disk: Arc<FencedDisk>, log: Log, store: Store) -> Self {
         let has_damaged_table = has_damaged_file(&*disk).unwrap_or(false).into();
-        Self { disk, landmark: Mutex::new(log.landmark()), log, loss: OnceLock::new(), has_damaged_table }
+        Self {
+            disk,
+            landmark: Mutex::new(log.landmark()),
+            log,
+            store,
+            loss: OnceLock::new(),
+            has_damaged_table,
+        }
     }
 
     /// Whether the table from before a repair was still there at the last look. It does not wait for the disk.
@@ -63,6 +72,8 @@ impl DirectoryCheck {
         if let Some(why) = displaced.or_else(overwritten) {
             self.loss.get_or_init(|| format!("this node stopped: {why}"));
             self.disk.close("DATA_DIR has been changed by another process");
+        } else {
+            self.store.verify_header();
         }
         self.loss()
     }

@@ -1,4 +1,4 @@
-//! Reads the whole table again and again, slowly, so that damage is found while other members still have sound data.
+//! Reads the whole table now and then, slowly, so that damage is found while other members still have sound data.
 
 use std::time::Duration;
 

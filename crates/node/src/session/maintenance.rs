@@ -50,6 +50,21 @@ impl Session {
         self.running().map(|running| running.writes.formats())
     }
 
+    /// Makes the cluster use the newest format, which ends the possibility of a rollback. Works only on the leader.
+    pub async fn finish_upgrade(&self, timeout: Duration) -> Result<()> {
+        let mut tracked = self.track_long("upgrade-finish", Kind::Write);
+        tracked.authorize(Access::Root)?;
+        let adopted = async { self.require_running()?.writes.adopt_newest_format(timeout).await }.await;
+        self.note(format_args!("the upgrade is finished"), &adopted);
+        tracked.finish_with(adopted)
+    }
+
+    /// The size that the table's file would have without compression. etcd's tools compare it with the quota, and
+    /// with the size of the rows, which both count bytes before compression.
+    pub fn uncompressed_disk_bytes(&self) -> u64 {
+        self.stats().disk_bytes + self.store().saved_bytes()
+    }
+
     pub fn stats(&self) -> StoreStats {
         self.store().stats()
     }
@@ -83,7 +98,7 @@ impl Session {
         let room =
             || self.free_disk_bytes().map_or(u64::MAX, |free| free.saturating_sub(config.min_free_bytes));
         match config.quota_backend_bytes {
-            0 => self.stats().disk_bytes.saturating_add(room()),
+            0 => self.uncompressed_disk_bytes().saturating_add(room()),
             quota => quota,
         }
     }

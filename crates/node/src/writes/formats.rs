@@ -13,7 +13,8 @@
 //!
 //! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
 //! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
-//! cluster gets there by a request that explicitly needs the format. A new cluster has no earlier version to go back
+//! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to format 6.
+//! A new cluster has no earlier version to go back
 //! to, and uses the format of its founders from its first write on.
 
 use std::collections::BTreeMap;
@@ -156,7 +157,7 @@ impl Versions {
         founding
     }
 
-    fn require_all_read(&self, needed: u32, store: &Store, consensus: &Consensus) -> Result<()> {
+    pub(super) fn require_all_read(&self, needed: u32, store: &Store, consensus: &Consensus) -> Result<()> {
         // The log already has an entry in this format, so all members can read it.
         if needed <= store.newest_format() {
             return Ok(());

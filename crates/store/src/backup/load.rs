@@ -14,10 +14,11 @@ use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, Later, META,
     OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
+use crate::meta::Meta;
 use crate::part::{Filling, Part};
 use crate::relink::{Relinker, SUBSTITUTE_LEASE};
 use crate::sweep::Sweep;
-use crate::table::{Meta, Table, Writer, invalid};
+use crate::table::{Table, Writer, invalid};
 use crate::times::Moment;
 use crate::types::{AppliedMembership, AppliedState, Lease};
 use crate::users::{ROOT, Users};
@@ -287,7 +288,7 @@ impl<R: ReadAt> BackupFile<R> {
             write(part)?;
             Ok((rows, leases, revision))
         };
-        let mut filling = Filling::of(&table);
+        let mut filling = Filling::of(&table, true);
         let fill = |sync: &mut dyn FnMut(()) -> io::Result<()>| {
             let found = workers.pipe("backup", read, |part| match filling.add(&part)? {
                 true => sync(()),
@@ -306,7 +307,7 @@ impl<R: ReadAt> BackupFile<R> {
             ))
         })?;
         let mut meta = self.meta(membership, begins_at, begins_at > revision)?;
-        meta.row_bytes = row_bytes;
+        meta.set_rows(row_bytes);
         if index.versions() == index.live() {
             meta.set_sweep(Sweep::nothing_left(meta.compacted));
         }

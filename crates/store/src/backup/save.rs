@@ -14,6 +14,7 @@ use super::{
     HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
     RevisionTime, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
+use crate::compression::StoredRow;
 use crate::row::{RowId, RowRef};
 use crate::table::{RowsRange, View, redb_error};
 use crate::times::Times;
@@ -60,31 +61,33 @@ impl Rows {
     fn next_row<T>(
         &mut self,
         key: &mut Vec<u8>,
-        then: impl FnOnce(RowId, &RowRef<'_>) -> T,
+        then: impl FnOnce(RowId, StoredRow<'_>) -> io::Result<T>,
     ) -> io::Result<Option<T>> {
         let Some(entry) = self.rows.next() else { return Ok(None) };
         let (id, encoded) = entry.map_err(redb_error)?;
         let id = RowId::from_key(id.value());
-        let row = RowRef::decode(encoded.value())?;
+        let row = StoredRow::decode(encoded.value())?;
         put_revision(id, key);
-        if row.is_tombstone() {
+        if row.without_value().is_tombstone() {
             key.push(TOMBSTONE);
         }
-        Ok(Some(then(id, &row)))
+        then(id, row).map(Some)
     }
 }
 
 impl Items for Rows {
     fn next(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> io::Result<bool> {
         let copy = Bytes::copy_from_slice;
-        let row = self.next_row(key, |id, row| change(id, row, copy(row.key), copy(row.value)))?;
+        let row =
+            self.next_row(key, |id, row| row.read(|row| change(id, &row, copy(row.key), copy(row.value))))?;
         row.map(|row| row.encode(value)).transpose().map(|row| row.is_some()).map_err(io::Error::other)
     }
 
     fn next_size(&mut self, key: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        self.next_row(key, |id, row| {
-            let rest = change(id, row, Bytes::new(), Bytes::new()).encoded_len();
-            rest + field_bytes(row.key) + field_bytes(row.value)
+        self.next_row(key, |id, stored| {
+            let row = stored.without_value();
+            let rest = change(id, &row, Bytes::new(), Bytes::new()).encoded_len();
+            Ok(rest + field_bytes(row.key.len()) + field_bytes(stored.value_len()))
         })
     }
 }
@@ -96,10 +99,10 @@ fn change(id: RowId, row: &RowRef<'_>, key: Bytes, value: Bytes) -> KeyValue {
     KeyValue { key, create_revision, mod_revision, version, value, lease: row.lease }
 }
 
-/// The size of a protobuf field with these bytes. Valid for field numbers up to 15, which take one
+/// The size of a protobuf field with so many bytes. Valid for field numbers up to 15, which take one
 /// byte.
-fn field_bytes(bytes: &[u8]) -> usize {
-    if bytes.is_empty() { 0 } else { 1 + length_delimiter_len(bytes.len()) + bytes.len() }
+fn field_bytes(len: usize) -> usize {
+    if len == 0 { 0 } else { 1 + length_delimiter_len(len) + len }
 }
 
 impl BackupSource {

@@ -144,7 +144,7 @@ impl Writing {
             Newest::Known(latest, lease) => (latest, lease),
             Newest::InTable(version) if version.is_live() => {
                 let id = version.id();
-                view.row(id, |row| (Latest::of(id, &row), row.lease))?
+                view.row_without_value(id, |row| (Latest::of(id, &row), row.lease))?
             }
             Newest::InTable(version) => (Latest { id: version.id(), create_revision: 0, version: 0 }, 0),
         };

@@ -15,11 +15,13 @@ use bellwether_base::types::Revision;
 use bytes::Bytes;
 
 use self::pages::{Found, Pages};
+use super::compression::StoredRow;
+use super::meta::Meta;
 use super::part::{Filling, Part};
 use super::relink::{Relinker, SUBSTITUTE_LEASE};
-use super::row::{Row, RowId, RowRef};
+use super::row::{Row, RowId};
 use super::sweep::Sweep;
-use super::table::{Meta, STATE_FILE, Table, Writer, invalid};
+use super::table::{STATE_FILE, Table, Writer, invalid};
 use super::times::Moment;
 use super::types::Lease;
 
@@ -85,7 +87,8 @@ fn copy_rows(
     rows: &mut Relinker,
     meta: &mut Meta,
 ) -> io::Result<Salvaged> {
-    let (mut part, mut filling, tree) = (Part::default(), Filling::of(table), pages.tree("rows")?);
+    let (mut part, mut filling, tree) =
+        (Part::default(), Filling::of(table, meta.compresses()), pages.tree("rows")?);
     let (mut lost, mut keys) = (Vec::<LostRows>::new(), BTreeSet::<Bytes>::new());
     let (mut reached, mut is_in_gap) = (1, false);
     pages.walk(tree, &mut |found| match found {
@@ -93,28 +96,27 @@ fn copy_rows(
             if !std::mem::replace(&mut is_in_gap, true) {
                 lost.push(LostRows { from: reached, to: meta.revision });
             }
-            let named = values.into_iter().filter_map(|value| RowRef::decode(value).ok());
-            keys.extend(named.map(|row| Bytes::copy_from_slice(row.key)));
+            let named = values.into_iter().filter_map(|value| StoredRow::decode(value).ok());
+            keys.extend(named.map(|row| Bytes::copy_from_slice(row.without_value().key)));
             Ok(())
         }
         Found::Item { key, value } => {
             let sub = key.last_chunk().map_or(0, |sub| u32::from_le_bytes(*sub));
-            let (id, row) = (RowId { revision: field(key, 0)?, sub }, RowRef::decode(value)?);
+            let id = RowId { revision: field(key, 0)?, sub };
+            let row = StoredRow::decode(value)?.read(|row| row.to_row())?;
             if let Some(gap) = lost.last_mut().filter(|_| std::mem::take(&mut is_in_gap)) {
                 gap.to = id.revision;
             }
             reached = id.revision;
-            keys.remove(row.key);
+            keys.remove(&row.key);
 
-            let RowRef { key, create_revision, version, lease, value, .. } = row;
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            let row = rows.link(id, Row { previous: None, key, create_revision, version, lease, value });
+            let row = rows.link(id, Row { previous: None, ..row });
             let full = row.and_then(|row| part.add(id, |part| row.as_ref().encode(part)));
             full.map_or(Ok(()), |full| filling.add(&full).map(drop))
         }
     })?;
     filling.add(&part)?;
-    meta.row_bytes = filling.row_bytes();
+    meta.set_rows(filling.row_bytes());
     if meta.row_bytes == 0 && !lost.is_empty() {
         return Err(invalid("none of its keys can be read"));
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
+use crate::compression::StoredRow;
 use crate::frame::{self, Footer, Kind};
 use crate::row::RowId;
 use crate::table::{AnswersRange, RowsRange, View, redb_error};
@@ -142,14 +143,15 @@ impl SnapshotImage {
         let mut raw = Vec::new();
         while raw.len() < PART_BYTES {
             let Some(entry) = self.rows.next() else { break };
-            let (id, encoded) = entry.map_err(redb_error)?;
+            let (id, stored) = entry.map_err(redb_error)?;
             let id = RowId::from_key(id.value());
             if is_planted(Bug::SnapshotLacksTheLast) && id.revision == self.view.meta.revision {
                 continue;
             }
-            frame::put_row(id, encoded.value(), &mut raw);
+            let encoded = StoredRow::decode(stored.value())?.expand()?;
+            frame::put_row(id, &encoded, &mut raw);
             self.row_count += 1;
-            self.row_bytes += encoded.value().len() as u64;
+            self.row_bytes += encoded.len() as u64;
         }
         Ok(raw)
     }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use prost::Message;
 
+use crate::compression;
 use crate::frame::{self, Footer, Kind};
 use crate::idempotency::AnswerHead;
+use crate::meta::Meta;
 use crate::part::{Filling, Part};
 use crate::row::{RowId, RowRef};
-use crate::table::{Meta, Table, invalid};
+use crate::table::{Table, invalid};
 use crate::times;
 use crate::types::{AppliedState, Lease};
 use bellwether_base::env::{Disk, File};
@@ -62,8 +64,8 @@ pub struct ReceivedSnapshot {
 impl ReceivedSnapshot {
     /// Copies the snapshot into a new table, and checks it again on the way.
     pub(crate) fn copy_into(&self, table: &Table) -> io::Result<()> {
-        let (mut filling, mut part, mut leases) = (Filling::of(table), Part::default(), Vec::new());
-        let mut answers = Vec::new();
+        let mut filling = Filling::of(table, compression::is_allowed(self.applied.format));
+        let (mut part, mut leases, mut answers) = (Part::default(), Vec::new(), Vec::new());
         let mut meta = for_each(&self.file, |item| {
             match item {
                 Item::Lease(id, lease) => leases.push((id, lease)),
@@ -83,7 +85,7 @@ impl ReceivedSnapshot {
             Ok(())
         })?;
         filling.add(&part)?;
-        meta.row_bytes = filling.row_bytes();
+        meta.set_rows(filling.row_bytes());
         let times = times::unpack(&std::mem::take(&mut meta.packed_times))?;
         meta.has_times = true;
         table.write(|writer| {

@@ -189,7 +189,7 @@ async fn a_flipped_bit_in_any_value_is_refused() {
     let mut bench = Bench::new();
     let value = |n: u32| format!("the value of key {n:04}, ").repeat(30);
     for n in 0..200 {
-        bench.apply_one(put(format!("key {n}"), value(n)));
+        bench.apply_uncompressed(vec![put(format!("key {n}"), value(n))]);
     }
     bench.flush_all().await;
     let Bench { disk, store, .. } = bench;

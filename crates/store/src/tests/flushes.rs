@@ -39,3 +39,32 @@ async fn deletions_do_not_count_as_a_slow_disk() {
     assert_eq!(bench.store.stats().tail_rows, 1000);
     assert!(bench.store.tail_bytes() < with_values / 100);
 }
+
+/// The time from this entry until the timer has flushed it, or `None` if that takes more than a minute.
+async fn time_until_flushed(command: Command) -> Option<Duration> {
+    let mut bench = Bench::new();
+    bench.store.log_is_durable_upto(LogIndex::MAX - 1);
+    bench.apply_one(put("first", ""));
+    bench.store.flush().await.expect("flushes");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    let (began, writes) = (Instant::now(), bench.disk.stats().writes);
+    bench.apply_one(command);
+    while bench.disk.stats().writes == writes {
+        if began.elapsed() > Duration::from_secs(60) {
+            return None;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Some(began.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_comes_as_soon_as_it_is_of_use() {
+    let seconds = |time: Option<Duration>| time.map(|time| time.as_secs());
+    for urgent in [put("large", vec![0; 1 << 20]), mark(1), compact(2)] {
+        assert_eq!(seconds(time_until_flushed(urgent).await), Some(0));
+    }
+    assert_eq!(seconds(time_until_flushed(put("small", "1")).await), Some(5));
+    assert_eq!(time_until_flushed(Op::LeaseTick(LeaseTick {}).into()).await, None);
+}

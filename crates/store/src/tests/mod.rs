@@ -3,6 +3,7 @@
 mod backups;
 mod checkpoints;
 mod compaction;
+mod compression;
 mod crash;
 mod damage;
 mod flushes;
@@ -58,6 +59,14 @@ impl Bench {
     fn apply(&mut self, commands: Vec<Command>) -> Vec<Reply> {
         let at = self.next_id();
         self.store.apply(at, &batch(at.index, commands), true).expect("applies")
+    }
+
+    /// Like [`Bench::apply`], in a cluster that can still go back to a version without compression.
+    fn apply_uncompressed(&mut self, commands: Vec<Command>) {
+        let at = self.next_id();
+        self.store
+            .apply(at, &CommandBatch { format: 5, ..batch(at.index, commands) }, true)
+            .expect("applies");
     }
 
     fn apply_one(&mut self, command: Command) -> Reply {

@@ -68,7 +68,12 @@ fn put_op() -> impl Strategy<Value = Put> {
     (key(), any::<[u8; 2]>(), prop_oneof![2 => Just(0), 1 => lease()], any::<bool>()).prop_map(
         |(key, value, lease, prev_kv)| Put {
             key,
-            value: if value[0] < 50 { value[1].to_string().into() } else { Bytes::copy_from_slice(&value) },
+            value: match value[0] {
+                ..50 => value[1].to_string().into(),
+                // The table compresses these.
+                50..120 => value.repeat(100).into(),
+                _ => Bytes::copy_from_slice(&value),
+            },
             lease,
             prev_kv,
             ..Put::default()

@@ -7,7 +7,7 @@ use super::*;
 async fn mostly_empty() -> Bench {
     let mut bench = Bench::new();
     for n in 0..400u32 {
-        bench.apply(vec![put(format!("key {n}"), vec![n as u8; 12_000])]);
+        bench.apply_uncompressed(vec![put(format!("key {n}"), vec![n as u8; 12_000])]);
         if n % 50 == 0 {
             bench.flush_all().await;
         }
