@@ -26,7 +26,7 @@ async fn large_values_are_compressed_and_survive_a_crash_and_a_refill() {
 
     for node in 0..cluster.len() {
         let read = cluster.send_until(node, Request::get("/key/7?consistency=linearizable"), 200).await;
-        assert!(read.json()["value"].to_string() == value(7));
+        assert!(read.json()["value"] == value(7).trim_matches('"'));
         cluster.post(node, "/v3/maintenance/defragment", "{}").await.expect(200);
 
         let status = cluster.post(node, "/v3/maintenance/status", "{}").await.expect(200).json();

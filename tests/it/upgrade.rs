@@ -61,6 +61,24 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_is_not_finished_while_a_member_is_down() {
+    let cluster = opened("deb0c8d").await;
+    uses_format(&cluster, 3).await;
+    cluster.kill9(2);
+    cluster.wait_leader().await;
+
+    eventually(PATIENCE, || async {
+        let output = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.urls().join(","))]);
+        let text = told(&output);
+        assert!(!output.status.success(), "{text}");
+        // A leader may just have been elected.
+        if text.contains("node-3 does not answer") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    uses_format(&cluster, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_uses_the_newest_format_also_on_members_that_join() {
     let cluster = Cluster::new(2, &[]);
     cluster.start_with(0, &cluster.env_alone(0)).await;
@@ -112,6 +130,8 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
         if i < 2 {
             let leader = cluster.wait_leader().await;
             assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
+            let endpoints = format!("--endpoint={}", cluster.urls().join(","));
+            assert!(!bellwether(&["upgrade", "finish", &endpoints]).status.success());
         }
         doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;
     }

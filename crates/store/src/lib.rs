@@ -524,7 +524,7 @@ impl Store {
             tail_rows: state.tail.rows(),
             tail_bytes: state.tail.bytes(),
             disk_bytes: state.view.disk_bytes().unwrap_or(0),
-            row_bytes: state.view.meta.row_bytes + state.tail.bytes(),
+            row_bytes: state.view.meta.row_bytes + state.tail.change_bytes(),
         }
     }
 

@@ -67,7 +67,7 @@ pub(super) struct Meta {
     #[prost(uint64, tag = "17")]
     pub row_bytes: u64,
     #[prost(uint32, tag = "18")]
-    newest_entry_format: u32,
+    pub newest_entry_format: u32,
     /// Whether the table `times` is complete. Older versions do not fill it, and drop this field.
     #[prost(bool, tag = "19")]
     pub has_times: bool,

@@ -69,11 +69,14 @@ impl Schedule {
 }
 
 impl StoreState {
-    /// Whether the tail is long, or has an entry whose work begins with its flush: a comparison or a compaction.
+    /// Whether the tail is long, or has an entry that takes effect with its flush: a comparison, a compaction, or a new
+    /// format, on which older versions must not start.
     pub fn needs_flush_soon(&self) -> bool {
+        let meta = &self.view.meta;
         self.tail.bytes() >= WORTH_A_FLUSH_BYTES
             || self.tail.has_mark()
-            || self.compacted > self.view.meta.compacted
+            || self.compacted > meta.compacted
+            || self.applied.format > meta.newest_entry_format
     }
 }
 

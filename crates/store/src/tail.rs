@@ -68,6 +68,11 @@ impl Tail {
         self.bytes
     }
 
+    /// The size of the changes alone. Ticks of the lease clock add nothing, however many gather.
+    pub fn change_bytes(&self) -> u64 {
+        self.bytes - self.entries.len() as u64 * ENTRY_OVERHEAD_BYTES
+    }
+
     /// The size for which writes may have to wait. Tombstones do not count: there is at most one for each
     /// value, and one large delete would hold up all writes until the table has it.
     pub fn backlog_bytes(&self) -> u64 {

@@ -331,7 +331,7 @@ impl Flusher {
         self.new_rows = view.row_count()?;
         self.table = rebuilding.finish(view)?;
         let view = Arc::new(self.table.view()?);
-        tracing::info!("Reduced {STATE_FILE} from {before} to {} bytes", view.disk_bytes()?);
+        tracing::info!("Rewrote {STATE_FILE}: {} bytes, {before} before", view.disk_bytes()?);
         self.show(view, Vec::new(), Vec::new());
         Ok(())
     }

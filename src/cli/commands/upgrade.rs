@@ -1,7 +1,9 @@
 //! `bellwether upgrade`: shows whether an upgrade can still be rolled back, and finishes it.
 
+use bellwether_base::proto::BATCH_FORMAT;
 use bellwether_client::{Client, LogFormat};
 use clap::Subcommand;
+use futures::future::join_all;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -28,16 +30,32 @@ enum UpgradeAction {
 impl Upgrade {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
+        let format = match self.action {
+            UpgradeAction::Status => endpoints::run(Call::Read, format(&client))?,
+            UpgradeAction::Finish => endpoints::run(Call::Write, finish(&client))?,
+        };
+        if format.newest < BATCH_FORMAT {
+            output::note(
+                "The leader runs an older version than this command. Finish again after you have upgraded it",
+            );
+        }
         match self.action {
-            UpgradeAction::Status => output::line(describe(endpoints::run(Call::Read, format(&client))?)),
-            UpgradeAction::Finish => output::done(describe(endpoints::run(Call::Write, finish(&client))?)),
+            UpgradeAction::Status => output::line(describe(format)),
+            UpgradeAction::Finish => output::done(describe(format)),
         }
     }
 }
 
+/// The leader's view. If it runs an older version than another endpoint, it does not know that an upgrade is under way.
 async fn format(client: &Client) -> Result<LogFormat, Failure> {
     let older = || Failure::error("the leader runs an older version").hint("upgrade all members first");
-    client.log_format().await?.ok_or_else(older)
+    let mut format = client.log_format().await?.ok_or_else(older)?;
+
+    let others = join_all(client.endpoints().iter().map(|endpoint| client.log_format_of(endpoint))).await;
+    let newest = others.into_iter().flatten().flatten().map(|other| other.newest);
+    format.newest = newest.fold(format.newest, u32::max);
+    format.rollback_possible = format.in_use < format.newest;
+    Ok(format)
 }
 
 async fn finish(client: &Client) -> Result<LogFormat, Failure> {

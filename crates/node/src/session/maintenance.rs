@@ -55,7 +55,7 @@ impl Session {
         let mut tracked = self.track_long("upgrade-finish", Kind::Write);
         tracked.authorize(Access::Root)?;
         let adopted = async { self.require_running()?.writes.adopt_newest_format(timeout).await }.await;
-        self.note(format_args!("the upgrade is finished"), &adopted);
+        self.note(format_args!("the upgrade is finished, and the newest log format is in use"), &adopted);
         tracked.finish_with(adopted)
     }
 

@@ -15,6 +15,7 @@ mod forward;
 mod queue;
 mod request;
 mod retiring;
+mod upgrade;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::retry::retry_while;
 use bellwether_base::env::threads::Answers;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::{Metrics, Pending};
-use bellwether_base::proto::log::{Caller, Command, LeaseTick, caller, command};
+use bellwether_base::proto::log::{Caller, Command, caller, command};
 use bellwether_base::types::{Ack, LogId, MemberId, MemberName, Role};
 use bellwether_raft::election::Leadership;
 use bellwether_raft::types::PersistedSlot;
@@ -332,23 +333,6 @@ impl Writes {
         self.replicate(WriteRequest { commands: vec![command], options })
             .await
             .map(|mut done| done.replies.pop())
-    }
-
-    /// Commits an entry in the newest format, which changes no key. Refused unless this node leads, and all members
-    /// read that format.
-    pub async fn adopt_newest_format(&self, timeout: Duration) -> Result<()> {
-        let tick = Command { caller: Some(self.own_caller()), ..command::Op::LeaseTick(LeaseTick {}).into() };
-        let request =
-            WriteRequest { commands: vec![tick], options: WriteOptions::as_leader(Ack::Quorum, timeout) };
-        let newest = self.versions.own.format;
-        self.check_writable(&request)?;
-        self.versions.require_all_read(newest, &self.store, &self.consensus)?;
-
-        let entry = encode(request.commands, newest, self.clocks.now());
-        match tokio::time::timeout(timeout, self.consensus.propose(entry, None)).await {
-            Ok(outcome) => outcome.map(drop).map_err(|error| self.explain(error)),
-            Err(_) => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),
-        }
     }
 
     pub fn formats(&self) -> LogFormats {

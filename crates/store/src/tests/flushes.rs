@@ -68,3 +68,17 @@ async fn a_flush_comes_as_soon_as_it_is_of_use() {
     assert_eq!(seconds(time_until_flushed(put("small", "1")).await), Some(5));
     assert_eq!(time_until_flushed(Op::LeaseTick(LeaseTick {}).into()).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tick_takes_no_quota_and_is_flushed_if_it_finishes_an_upgrade() {
+    let mut bench = Bench::new();
+    bench.apply_uncompressed(vec![put("old", "")]);
+    bench.flush_all().await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+
+    let row_bytes = bench.store.stats().row_bytes;
+    bench.apply_one(Op::LeaseTick(LeaseTick {}).into());
+    assert_eq!(bench.store.stats().row_bytes, row_bytes);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(bench.store.durable().format, BATCH_FORMAT);
+}
