@@ -223,7 +223,8 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
     write("6").await;
     stop(save_until(2).await).await;
 
-    // The other history has the same revisions and values, and only later times.
+    // The other history has the same revisions and values, and only later times. These are known to the second.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     node.stop(0).await;
     node.wipe(0);
     copy_dir(&copy, &node.data_dir(0));
