@@ -112,9 +112,10 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 async fn a_cluster_is_upgraded_and_taken_back_under_load() {
     let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it");
     let before = PathBuf::from(before);
-    // A release that has `doctor` reports its facts, so nothing sets it apart.
-    let help = std::process::Command::new(&before).args(["help", "doctor"]).output().expect("it runs");
-    let is_older = !help.status.success();
+    // Since 0.4.0, a node tests a commit and a read for `doctor`, so nothing sets it apart in a report.
+    let version = std::process::Command::new(&before).arg("--version").output().expect("it runs");
+    let is_older =
+        ["0.2.", "0.3."].iter().any(|old| told(&version).starts_with(&format!("bellwether {old}")));
     let cluster = Arc::new(Cluster::new(3, &[]));
     for i in 0..3 {
         cluster.start_version(i, &before).await;
@@ -138,7 +139,7 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
     workload.wait_progress(50).await;
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
     write_as_usual(&cluster);
-    run(&cluster, &format!("put large {}", "compressible".repeat(1000)));
+    run(&cluster, &format!("put large --string {}", "compressible".repeat(1000)));
     assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
     for i in 0..3 {
         workload.wait_progress(50).await;
