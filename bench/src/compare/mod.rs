@@ -12,6 +12,7 @@ mod kubernetes;
 mod ordinary;
 mod page;
 mod ratios;
+mod round;
 mod scale;
 mod system;
 mod zookeeper;

@@ -14,10 +14,11 @@ use serde::Serialize;
 use tokio::time::sleep;
 
 use super::Compare;
-use super::client::{Client, Measured};
+use super::client::Measured;
 use super::page::Circumstances;
 use super::ratios::Results;
-use super::system::{Kind, System};
+use super::round;
+use super::system::Kind;
 use crate::probe::disk::{file_bytes, read_bytes};
 
 /// The value of each pod, which the client has built in.
@@ -96,13 +97,7 @@ impl Usage {
     }
 }
 
-/// One system in a round.
-struct Contender<'a> {
-    system: &'a System,
-    cluster: Cluster,
-    client: Client<'a>,
-    round: &'a mut Round,
-}
+type Side<'a> = round::Side<'a, Round>;
 
 pub async fn run(compare: &Compare) -> Result<Kubernetes> {
     let program = compare.client.as_deref().context("--client must name the program from bench/client")?;
@@ -114,36 +109,25 @@ pub async fn run(compare: &Compare) -> Result<Kubernetes> {
 
     for round in 0..plan.rounds {
         eprintln!("round {} of {}", round + 1, plan.rounds);
-        let mut contenders = Vec::new();
-        for (number, (system, results)) in systems.iter().zip(&mut results).enumerate() {
-            let cluster = system.cluster(&compare.dir.join(format!("kubernetes-{number}")))?;
-            let client = Client { program, kind: system.kind, keys: plan.pods };
-            contenders.push(Contender {
-                system,
-                cluster,
-                client,
-                round: results.rounds.push_mut(Round::default()),
-            });
-        }
-        contenders.rotate_left(round % systems.len());
+        let mut sides = round::begin(&systems, &mut results, &compare.dir, program, plan.pods)?;
 
-        fill(&mut contenders, &plan).await?;
-        measure_idle(&mut contenders, &plan).await?;
-        measure_slow_puts(&mut contenders, &plan)?;
-        measure_updates(&mut contenders, &plan).await?;
+        fill(&mut sides, &plan).await?;
+        measure_idle(&mut sides, &plan).await?;
+        measure_slow_puts(&mut sides, &plan)?;
+        measure_updates(&mut sides, &plan).await?;
     }
     Ok(Kubernetes { plan, circumstances, etcd_version, systems: results })
 }
 
-async fn fill(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()> {
-    for Contender { system, cluster, client, .. } in &*contenders {
+async fn fill(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
+    for Side { system, cluster, client, .. } in &*sides {
         cluster.launch_all()?;
         system.until_whole(cluster).await.context(system.name.clone())?;
         client.fill(&cluster.urls(), "fill-pods")?;
     }
     sleep(plan.settle).await;
 
-    for Contender { system, cluster, round, .. } in contenders {
+    for Side { system, cluster, round, .. } in sides {
         let file = if system.kind == Kind::Etcd { "member/snap/db" } else { "state.redb" };
         let all = (0..NODES).map(|node| file_bytes(&cluster.data_dir(node).join(file)));
         round.file_bytes = all.sum::<Result<u64>>()? as f64 / NODES as f64;
@@ -151,20 +135,20 @@ async fn fill(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-fn usages(contenders: &[Contender<'_>]) -> Result<Vec<Usage>> {
-    contenders.iter().map(|contender| Usage::of(&contender.cluster)).collect()
+fn usages(sides: &[Side<'_>]) -> Result<Vec<Usage>> {
+    sides.iter().map(|side| Usage::of(&side.cluster)).collect()
 }
 
-async fn measure_idle(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()> {
-    let before = usages(contenders)?;
+async fn measure_idle(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
+    let before = usages(sides)?;
     sleep(plan.idle).await;
-    for (contender, before) in contenders.iter_mut().zip(before) {
-        contender.round.idle = Usage::of(&contender.cluster)?.since(before);
+    for (side, before) in sides.iter_mut().zip(before) {
+        side.round.idle = Usage::of(&side.cluster)?.since(before);
     }
     Ok(())
 }
 
-fn measure_slow_puts(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()> {
+fn measure_slow_puts(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     let flags = [
         "-clients=1".to_owned(),
         "-connections=1".to_owned(),
@@ -173,21 +157,21 @@ fn measure_slow_puts(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()
         format!("-window={:?}", plan.slow_puts),
     ];
     let mut running = Vec::new();
-    for Contender { cluster, client, .. } in &*contenders {
+    for Side { cluster, client, .. } in &*sides {
         running.push((client.start(&cluster.urls(), "put", &flags)?, Usage::of(cluster)?));
     }
 
-    for (Contender { system, cluster, round, .. }, (mut run, before)) in contenders.iter_mut().zip(running) {
+    for (Side { system, cluster, round, .. }, (mut run, before)) in sides.iter_mut().zip(running) {
         let puts = run.counted().context(system.name.clone())?.requests;
         round.written_bytes_per_put = Usage::of(cluster)?.since(before).written_bytes / puts;
     }
     Ok(())
 }
 
-async fn measure_updates(contenders: &mut [Contender<'_>], plan: &Plan) -> Result<()> {
+async fn measure_updates(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     let flags = [format!("-clients={CLIENTS}"), format!("-window={:?}", plan.turn)];
     for _ in 0..plan.turns {
-        for Contender { system, cluster, client, round } in &mut *contenders {
+        for Side { system, cluster, client, round } in &mut *sides {
             sleep(REST).await;
             let run = client.start(&cluster.urls(), "kubernetes", &flags)?;
             let measured = run.measure(&cluster.pids()).context(system.name.clone())?;

@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bellwether_load::probe::process::CpuTime;
-use bellwether_testkit::{Cluster, etcd_version};
+use bellwether_testkit::etcd_version;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::client::{Client, Measured};
+use super::client::Measured;
 use super::page::Circumstances;
 use super::ratios::Results;
-use super::system::{Kind, System};
+use super::round;
+use super::system::Kind;
 use super::{Compare, zookeeper};
 use crate::probe::memory::memory_mib;
 
@@ -120,13 +121,7 @@ struct Round {
     gaps: BTreeMap<&'static str, f64>,
 }
 
-/// One system in a round.
-struct Side<'a> {
-    system: &'a System,
-    cluster: Cluster,
-    client: Client<'a>,
-    round: &'a mut Round,
-}
+type Side<'a> = round::Side<'a, Round>;
 
 pub async fn run(compare: &Compare) -> Result<Ordinary> {
     let program = compare.client.as_deref().context("--client must name the program from bench/client")?;
@@ -143,13 +138,7 @@ pub async fn run(compare: &Compare) -> Result<Ordinary> {
 
     for round in 0..plan.rounds {
         eprintln!("round {} of {}", round + 1, plan.rounds);
-        let mut sides = Vec::new();
-        for (number, (system, results)) in systems.iter().zip(&mut results).enumerate() {
-            let cluster = system.cluster(&compare.dir.join(format!("ordinary-{number}")))?;
-            let client = Client { program, kind: system.kind, keys: plan.keys };
-            sides.push(Side { system, cluster, client, round: results.rounds.push_mut(Round::default()) });
-        }
-        sides.rotate_left(round % systems.len());
+        let mut sides = round::begin(&systems, &mut results, &compare.dir, program, plan.keys)?;
 
         start(&mut sides, &plan).await?;
         measure_loads(&mut sides, &workloads, &plan).await?;
