@@ -54,7 +54,6 @@ async fn append(log: &Log, entries: Vec<Entry>) -> io::Result<()> {
 
 /// Ends the wait of a committed mark, which is then written alone.
 async fn linger(log: &Log) {
-    log.0.state.lock().begin_linger();
     if log.0.state.lock().end_linger() {
         log.wake().expect("the worker lives");
         while !log.0.state.lock().is_idle() {
