@@ -13,9 +13,9 @@
 //!
 //! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
 //! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
-//! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to format 6.
-//! A new cluster has no earlier version to go back
-//! to, and uses the format of its founders from its first write on.
+//! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to
+//! format 6. A new cluster has no earlier version to go back to, and uses the format of its founders from its first
+//! write on.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -5,10 +5,9 @@
 //! waits and makes a batch of it. While that batch is being written, the next writes arrive and
 //! form the next batch. So batches grow with the load.
 //!
-//! A batch never waits for writes that may not come.
-//!
-//! Example: a single client gets a batch for each write. With 64 clients,
-//! about 64 writes arrive while a batch is being written, and all of them share the next one.
+//! Only a saturated node lets a batch *linger*, that is, wait for the clients that it has just answered. For example,
+//! 64 clients that write in a loop would otherwise split into two groups of 32 that always miss each other's batch.
+//! A single client gets a batch for each write, at once.
 //!
 //! On the leader a batch becomes one log entry. On another member the batch travels to the leader
 //! in one message (`forward`) and waits there in the leader's own queue.
@@ -36,6 +35,13 @@ const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// for the answer makes batches as large as the load allows: at 64 clients a write takes a fifth
 /// less CPU time than with four batches at once. The limit matters on a slow network or disk.
 const MAX_GATHER: Duration = Duration::from_millis(3);
+/// With so many commands in one batch and behind it, the node counts as saturated. Below that, lingering would add half
+/// to the latency of independent clients, and the CPU time that it saves is not needed.
+const SATURATED_COMMANDS: usize = 16;
+/// The longest time for which a batch lingers.
+const MAX_LINGER: Duration = Duration::from_millis(1);
+/// A batch with this many commands lingers no longer, because its fixed cost is then small.
+const LINGER_UPTO_COMMANDS: usize = 100;
 /// The most batches that are being written at the same time, when answers take longer than
 /// [`MAX_GATHER`]. They last for a round trip of 380 ms.
 const MAX_INFLIGHT_BATCHES: usize = 128;
@@ -124,6 +130,7 @@ pub fn by_kind(batch: Vec<Queued>) -> impl Iterator<Item = Vec<Queued>> {
 /// The sending end of the queue, for all threads.
 pub struct WriteQueue {
     queue: mpsc::UnboundedSender<Queued>,
+    waiting: Arc<Semaphore>,
     /// One permit for each batch that may be written at the same time.
     batches: Arc<Semaphore>,
     load: Arc<Load>,
@@ -134,10 +141,12 @@ impl WriteQueue {
     /// `max_bytes`.
     pub fn new(max_bytes: usize) -> (Self, Gatherer) {
         let (queue, queued) = mpsc::unbounded_channel();
-        let gatherer = Gatherer { queue: queued, held: None };
+        let waiting = Arc::new(Semaphore::new(0));
+        let gatherer =
+            Gatherer { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, batches, load }, gatherer)
+        (Self { queue, waiting, batches, load }, gatherer)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -153,6 +162,8 @@ impl WriteQueue {
         let admission = Admission::try_new(&self.load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
         let queued = Queued { request, asker, admission: admission.ok_or_else(overloaded)? };
+        // The permits come first, so that the gatherer never takes a command that is not counted yet.
+        self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
         Ok(answered)
     }
@@ -166,8 +177,26 @@ impl WriteQueue {
 /// The receiving end of the queue, which makes the batches.
 pub struct Gatherer {
     queue: mpsc::UnboundedReceiver<Queued>,
+    /// One permit for each command in `queue`. Waiting for many permits wakes the core thread only once.
+    waiting: Arc<Semaphore>,
     /// The entry that did not fit into the last batch.
     held: Option<Queued>,
+    linger: Timer,
+}
+
+/// The commands that were under way when a batch was answered: its own, and those that waited behind it.
+#[derive(Clone, Copy)]
+struct Demand {
+    commands: usize,
+    at: Instant,
+}
+
+impl Demand {
+    /// The size for which the next batch lingers. It is 0 unless the node was saturated a moment ago.
+    fn linger_goal(self) -> usize {
+        let is_saturated = self.commands >= SATURATED_COMMANDS && self.at.elapsed() <= MAX_GATHER;
+        if is_saturated { self.commands.min(LINGER_UPTO_COMMANDS) } else { 0 }
+    }
 }
 
 /// Writes that become one log entry, or one message to the leader.
@@ -195,7 +224,8 @@ impl Gatherer {
     /// answered, or after [`MAX_GATHER`].
     pub async fn run(mut self, writes: Arc<Writes>) {
         let mut next_turn = Timer::default();
-        while let Some(batch) = self.next_batch().await {
+        let mut demand = Demand { commands: 0, at: Instant::now() };
+        while let Some(batch) = self.next_batch(demand).await {
             debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
@@ -206,26 +236,102 @@ impl Gatherer {
                 drop(permit);
             });
             let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
+            demand =
+                Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
         }
     }
 
     /// Returns the entries that wait, in order and up to the limits. `None`: the queue is closed.
-    async fn next_batch(&mut self) -> Option<Batch> {
+    async fn next_batch(&mut self, demand: Demand) -> Option<Batch> {
         let mut batch = Batch::default();
         match self.held.take() {
             Some(held) => batch.add(held),
-            None => batch.add(self.queue.recv().await?),
+            None => {
+                let first = self.queue.recv().await?;
+                self.uncount(&first);
+                batch.add(first);
+            }
         }
+        self.fill(&mut batch);
 
+        let missing = demand.linger_goal().saturating_sub(batch.commands);
+        if missing > 0 && self.held.is_none() {
+            // The permits go back at once, and the batch starts whether or not they have come.
+            let arrivals = self.waiting.acquire_many(missing as u32);
+            drop(self.linger.before(Instant::now() + MAX_LINGER, arrivals).await);
+            self.fill(&mut batch);
+        }
+        Some(batch)
+    }
+
+    /// Adds waiting entries to the batch, up to the limits.
+    fn fill(&mut self, batch: &mut Batch) {
         while batch.commands < MAX_BATCH_COMMANDS
             && self.held.is_none()
             && let Ok(next) = self.queue.try_recv()
         {
+            self.uncount(&next);
             match batch.has_room_for(&next) {
                 true => batch.add(next),
                 false => self.held = Some(next),
             }
         }
-        Some(batch)
+    }
+
+    fn uncount(&self, taken: &Queued) {
+        let commands = taken.request.commands.len();
+        let forgotten = self.waiting.forget_permits(commands);
+        debug_assert_eq!(forgotten, commands, "each command in the queue has a permit");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bellwether_base::proto::log::{Put, command::Op};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::writes::WriteOptions;
+
+    fn submit(queue: &WriteQueue, writes: usize) {
+        let options = WriteOptions::committed(Duration::from_secs(1));
+        for _ in 0..writes {
+            let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options };
+            queue.submit(request).expect("the queue has room");
+        }
+    }
+
+    /// One write arrives after a `pause`, and `followers` more as soon as the gatherer waits. Returns the size of
+    /// the next batch, and how long it has lingered.
+    async fn batch_after(under_way: usize, pause: Duration, followers: usize) -> (usize, Duration) {
+        let (queue, mut gatherer) = WriteQueue::new(usize::MAX);
+        let demand = Demand { commands: under_way, at: Instant::now() };
+        sleep(pause).await;
+
+        submit(&queue, 1);
+        let began = Instant::now();
+        let (batch, ()) =
+            tokio::join!(biased; gatherer.next_batch(demand), async { submit(&queue, followers) });
+        let commands = batch.expect("the queue is open").commands;
+
+        assert_eq!(commands + gatherer.waiting.available_permits(), 1 + followers, "each write counts once");
+        (commands, began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_saturated_node_lingers_until_its_clients_are_back() {
+        assert_eq!(batch_after(64, Duration::ZERO, 63).await, (64, Duration::ZERO));
+        assert_eq!(batch_after(500, Duration::ZERO, 99).await, (100, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lingering_ends_if_the_clients_do_not_return() {
+        assert_eq!(batch_after(64, Duration::ZERO, 9).await, (10, MAX_LINGER));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_does_not_wait_under_light_load_or_after_a_burst() {
+        assert_eq!(batch_after(SATURATED_COMMANDS - 1, Duration::ZERO, 9).await, (1, Duration::ZERO));
+        assert_eq!(batch_after(64, 2 * MAX_GATHER, 9).await, (1, Duration::ZERO));
     }
 }
