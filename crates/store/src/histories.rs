@@ -128,6 +128,43 @@ impl Histories {
     }
 }
 
+/// Takes many keys before any of them is looked up, and then fills one hash table after the other.
+///
+/// Inserting ten million keys one by one misses the CPU's cache several times for each, because the keys go to random
+/// tables and every growth of a table hashes its keys again. A single table fits into that cache.
+pub(super) struct HistoriesBuilder {
+    /// Its hash tables are still empty.
+    histories: Histories,
+    /// The hashes and slots of each table's keys.
+    pending: Vec<Vec<(u64, Slot)>>,
+}
+
+impl Default for HistoriesBuilder {
+    fn default() -> Self {
+        Self { histories: Histories::default(), pending: vec![Vec::new(); TABLES] }
+    }
+}
+
+impl HistoriesBuilder {
+    /// Adds a key that was not added before.
+    pub fn push(&mut self, key: Key, history: History) -> SlottedKey {
+        let (hash, table) = self.histories.place(&key);
+        let slot = self.histories.slots.add((key.clone(), history));
+        self.pending[table].push((hash, slot));
+        SlottedKey { key, slot }
+    }
+
+    pub fn build(mut self) -> Histories {
+        for (table, pending) in self.histories.tables.iter_mut().zip(self.pending) {
+            *table = HashTable::with_capacity(pending.len());
+            for (hash, slot) in pending {
+                table.insert_unique(hash, slot, |_| unreachable!("the table has room for all its keys"));
+            }
+        }
+        self.histories
+    }
+}
+
 impl Index<Slot> for Histories {
     type Output = History;
 

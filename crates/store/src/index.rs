@@ -18,7 +18,7 @@ use std::io;
 use std::iter;
 use std::ops::Bound;
 
-use super::histories::{Histories, SlottedKey};
+use super::histories::{Histories, HistoriesBuilder, SlottedKey};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
 use super::types::KeyRange;
@@ -200,15 +200,14 @@ fn update<E>(
     Ok(Updated { before, next, new_key: None })
 }
 
-/// An index that is being built. The order of the keys is cheaper to make from all keys at once.
+/// The keys of a checkpoint, which come in ascending order and with their whole histories.
 #[derive(Default)]
-pub(super) struct Unordered {
-    histories: Histories,
-    /// All keys without duplicates, in the order in which they were added.
+pub(super) struct SortedKeys {
+    histories: HistoriesBuilder,
     keys: Vec<SlottedKey>,
 }
 
-impl Unordered {
+impl SortedKeys {
     pub fn last(&self) -> Option<&Key> {
         self.keys.last().map(|last| &last.key)
     }
@@ -217,6 +216,27 @@ impl Unordered {
         self.keys.len()
     }
 
+    pub fn push(&mut self, key: Key, history: History) {
+        debug_assert!(self.last().is_none_or(|last| *last < key), "a key must not come twice");
+        self.keys.push(self.histories.push(key, history));
+    }
+}
+
+/// An index that is being built. The order of the keys is cheaper to make from all keys at once.
+#[derive(Default)]
+pub(super) struct Unordered {
+    histories: Histories,
+    /// All keys without duplicates, in the order in which they were added.
+    keys: Vec<SlottedKey>,
+}
+
+impl From<SortedKeys> for Unordered {
+    fn from(SortedKeys { histories, keys }: SortedKeys) -> Self {
+        Self { histories: histories.build(), keys }
+    }
+}
+
+impl Unordered {
     fn all(&self) -> impl Iterator<Item = &History> {
         self.keys.iter().map(|key| &self.histories[key.slot])
     }
@@ -228,11 +248,6 @@ impl Unordered {
 
     pub fn versions(&self) -> u64 {
         self.all().map(History::versions).sum()
-    }
-
-    /// Adds a key that is not in the index.
-    pub fn push(&mut self, key: Key, history: History) {
-        self.keys.push(self.histories.insert_new(key, history));
     }
 
     /// See [`KeyIndex::update`].

@@ -293,34 +293,6 @@ impl Store {
         self.inner.shared.check().err()
     }
 
-    /// The first sign that the table cannot be trusted. From then on, nothing is flushed, and whatever needs the
-    /// table's file fails. Entries that do not need it are still applied, so that the node can hand over in order.
-    pub fn damage_found(&self) -> Option<String> {
-        self.inner.shared.damage.get()
-    }
-
-    /// Returns as soon as [`Store::damage_found`] has a result.
-    pub async fn until_damaged(&self) -> String {
-        self.inner.shared.damage.found().await
-    }
-
-    /// Notes damage if changes wait for a flush, and another file was copied over the table. The flush would notice
-    /// that, too, but may be seconds away. Blocks on the disk.
-    pub fn verify_header(&self) {
-        let shared = &self.inner.shared;
-        let file = Some(shared.state.read())
-            .filter(|state| !state.tail.is_empty())
-            .map(|state| state.view.file.clone());
-        if let Some(Err(error)) = file.map(|file| file.verify_header()) {
-            shared.damage.note(error);
-        }
-    }
-
-    /// Begins a pass that verifies the whole file of the table.
-    pub fn scrub(&self) -> Scrub {
-        Scrub { shared: self.inner.shared.clone(), next_page: 0 }
-    }
-
     pub fn applied(&self) -> AppliedState {
         self.inner.shared.state.read().applied.clone()
     }

@@ -3,19 +3,55 @@
 use std::io;
 use std::sync::Arc;
 
+use super::Store;
 use super::state::SharedStore;
 use super::verified::bytes_of;
 
+impl Store {
+    /// The first sign that the table cannot be trusted. From then on, nothing is flushed, and whatever needs the
+    /// table's file fails. Entries that do not need it are still applied, so that the node can hand over in order.
+    pub fn damage_found(&self) -> Option<String> {
+        self.inner.shared.damage.get()
+    }
+
+    /// Returns as soon as [`Store::damage_found`] has a result.
+    pub async fn until_damaged(&self) -> String {
+        self.inner.shared.damage.found().await
+    }
+
+    /// Notes damage if changes wait for a flush, and another file was copied over the table. The flush would notice
+    /// that, too, but may be seconds away. Blocks on the disk.
+    pub fn verify_header(&self) {
+        let shared = &self.inner.shared;
+        let state = shared.state.read();
+        if state.tail.is_empty() {
+            return;
+        }
+        let file = state.view.file.clone();
+        // Writes must not wait for the disk.
+        drop(state);
+
+        if let Err(error) = file.verify_header() {
+            shared.damage.note(error);
+        }
+    }
+
+    /// Begins a pass that verifies the whole file of the table.
+    pub fn scrub(&self) -> Scrub {
+        Scrub { shared: self.inner.shared.clone(), next_page: 0 }
+    }
+}
+
 /// One pass over the table's file. The caller sets the pace.
 pub struct Scrub {
-    pub(super) shared: Arc<SharedStore>,
+    shared: Arc<SharedStore>,
     /// The first page of the next step.
-    pub(super) next_page: usize,
+    next_page: usize,
 }
 
 impl Scrub {
     /// Reads some pages from the disk. Returns their size in bytes, or `None` at the end. An error is
-    /// [damage](super::Store::damage_found).
+    /// [damage](Store::damage_found).
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         // No view is held, because it would keep redb from reusing pages. If a new table has replaced the old one,
         // the pass simply continues there.

@@ -124,6 +124,7 @@ pub(super) fn step(
     let (mut here, mut before) = (Vec::new(), Vec::new());
     for some in seen.chunks(ROWS_A_LOCK) {
         let state = shared.state.read();
+        state.index.prefetch(some.iter().filter(|row| !row.is_tombstone).map(|row| &row.key));
         for Seen { id, key, previous, is_tombstone, bytes } in some {
             let is_gone = match is_tombstone {
                 true => id.revision < sweep.goal,

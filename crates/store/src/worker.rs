@@ -226,6 +226,7 @@ impl Flusher {
         // No view shows the swept rows to a reader any more, so the index can forget them first.
         for some in swept.chunks(sweep::ROWS_A_LOCK) {
             let mut state = self.shared.state.write();
+            state.index.prefetch(some.iter().map(|(key, _)| key));
             some.iter().for_each(|(key, id)| state.index.forget(key, *id));
         }
         let mut guard = self.shared.state.write();

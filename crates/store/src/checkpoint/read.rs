@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, record};
 use crate::frame::{self, Kind};
-use crate::index::{History, Key, Older, Unordered};
+use crate::index::{History, Key, Older, SortedKeys, Unordered};
 use crate::leases::Leases;
 use crate::row::RowId;
 use crate::state::StoreState;
@@ -37,42 +37,50 @@ pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
     if kind != Kind::Header || header.format != FORMAT {
         return Err(invalid(format!("its format is {}, this version reads {FORMAT}", header.format)));
     }
-    let mut checkpoint = Checkpoint { header, keys: Unordered::default(), leases: Vec::new() };
-    let mut versions = 0;
+    let mut parts = Parts::default();
     let footer = loop {
         let (kind, raw) = frames.next()?;
         match kind {
-            Kind::Keys => versions += checkpoint.take_part(&raw)?,
+            Kind::Keys => parts.add(&raw, header.revision)?,
             Kind::Footer => break Footer::decode(raw.as_slice()).map_err(invalid)?,
             _ => return Err(invalid("the checkpoint has a frame of something else")),
         }
     };
-    let counted = Footer { keys: checkpoint.keys.len() as u64, versions };
+    let counted = Footer { keys: parts.keys.len() as u64, versions: parts.versions };
     if footer != counted || !frames.at_end() {
         return Err(invalid("the checkpoint does not fit its footer"));
     }
-    Ok(Some(checkpoint))
+    Ok(Some(Checkpoint { header, keys: parts.keys.into(), leases: parts.leases }))
 }
 
-impl Checkpoint {
-    /// Adds the keys of a part. Returns the number of their versions.
-    fn take_part(&mut self, mut part: &[u8]) -> io::Result<u64> {
-        let mut versions = 0;
+/// The parts of a checkpoint that have been read so far.
+#[derive(Default)]
+struct Parts {
+    keys: SortedKeys,
+    leases: Vec<(Key, i64, u64)>,
+    versions: u64,
+}
+
+impl Parts {
+    /// Adds the keys of a part, none of which may be newer than `revision`.
+    fn add(&mut self, mut part: &[u8], revision: Revision) -> io::Result<()> {
         while !part.is_empty() {
             let (key, lease, history) = record::take(&mut part)?;
             let in_order = self.keys.last().is_none_or(|last| *last < key);
-            if !in_order || history.latest().id.revision > self.header.revision {
+            if !in_order || history.latest().id.revision > revision {
                 return Err(invalid("a key of the checkpoint is out of place"));
             }
             if lease != 0 {
                 self.leases.push((key.clone(), lease, history.latest().create_revision));
             }
-            versions += 1 + history.older().count() as u64;
+            self.versions += 1 + history.older().count() as u64;
             self.keys.push(key, history);
         }
-        Ok(versions)
+        Ok(())
     }
+}
 
+impl Checkpoint {
     /// Makes the state of the table from this checkpoint and the later rows. Fails if the
     /// checkpoint does not belong to the table, or if the result does not match the table.
     pub fn follow(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
