@@ -7,12 +7,14 @@
 mod report;
 mod watches;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, SnapshotRequest,
 };
+use bellwether_load::probe::process::CpuTime;
 use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::etcd::{DELETE_RANGE, EtcdTarget};
 use bellwether_load::target::{Address, Driver};
@@ -25,12 +27,13 @@ use super::heavy::fill;
 use super::heavy::observer::{Observer, Seen};
 use super::page::Circumstances;
 use super::{Compare, accepted};
-use crate::probe::disk::allocated_bytes;
+use crate::probe::disk::{allocated_bytes, read_bytes};
 use crate::probe::memory::memory_mib;
 
 const SIZES: [u64; 2] = [1_000_000, 10_000_000];
 const QUICK_SIZES: [u64; 2] = [10_000, 100_000];
 const VALUE_BYTES: usize = 1000;
+const MIB: f64 = 1024.0 * 1024.0;
 /// The time after which a step counts as failed.
 const LIMIT: Duration = Duration::from_secs(1200);
 /// The time for the observer's first writes.
@@ -54,10 +57,39 @@ struct Size {
 struct Step {
     title: &'static str,
     seconds: f64,
+    /// What the nodes have used for it. This shows whether a step waits for the CPU or for the disk.
+    usage: Usage,
     /// The memory of the largest node afterwards.
     memory_mib: f64,
     /// The effect on another client. `None` for a restart.
     seen: Option<Seen>,
+}
+
+/// The sums over all nodes.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Usage {
+    cpu_seconds: f64,
+    read_mib: f64,
+}
+
+impl Usage {
+    /// Since the process has started.
+    fn of(pid: u32) -> Result<Self> {
+        let cpu_seconds = CpuTime::of(&[pid])?.since(&CpuTime::of(&[])?).as_secs_f64();
+        Ok(Self { cpu_seconds, read_mib: read_bytes(pid)? as f64 / MIB })
+    }
+
+    /// The usage of the processes that run now. One that has started since `before` counts in full.
+    fn since(before: &BTreeMap<u32, Self>, cluster: &Cluster) -> Result<Self> {
+        let mut sum = Self::default();
+        for pid in cluster.pids() {
+            let now = Self::of(pid)?;
+            let earlier = before.get(&pid).copied().unwrap_or_default();
+            sum.cpu_seconds += now.cpu_seconds - earlier.cpu_seconds;
+            sum.read_mib += now.read_mib - earlier.read_mib;
+        }
+        Ok(sum)
+    }
 }
 
 pub async fn run(compare: &Compare) -> Result<Scale> {
@@ -92,7 +124,7 @@ async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
 
     let write = async { fill::run(&first, keys, VALUE_BYTES, false).await.map(drop) };
     steps.push(observed(cluster, "write all keys", write).await?);
-    let disk_mib = allocated_bytes(&cluster.data_dir(0))? as f64 / (1024.0 * 1024.0);
+    let disk_mib = allocated_bytes(&cluster.data_dir(0))? as f64 / MIB;
 
     for (title, signal) in [("restart after kill -9", Signal::KILL), ("stop and restart", Signal::TERM)] {
         let restart = async {
@@ -155,11 +187,14 @@ async fn timed(
     title: &'static str,
     work: impl Future<Output = Result<()>>,
 ) -> Result<Step> {
+    let before = cluster.pids().into_iter().map(|pid| Ok((pid, Usage::of(pid)?))).collect::<Result<_>>()?;
     let began = Instant::now();
     timeout(LIMIT, work).await.context(title)?.context(title)?;
-    let step =
-        Step { title, seconds: began.elapsed().as_secs_f64(), memory_mib: memory_mib(cluster)?, seen: None };
-    eprintln!("{title}: {:.1} s, {:.0} MiB", step.seconds, step.memory_mib);
+    let seconds = began.elapsed().as_secs_f64();
+
+    let usage = Usage::since(&before, cluster)?;
+    let step = Step { title, seconds, usage, memory_mib: memory_mib(cluster)?, seen: None };
+    eprintln!("{title}: {seconds:.1} s, {usage:.1?}, {:.0} MiB", step.memory_mib);
     cluster.check()?;
     Ok(step)
 }

@@ -30,8 +30,9 @@ impl Page for Scale {
 fn table(Size { keys, disk_mib, steps }: &Size) -> String {
     let header = format!(
         "## {} keys, {} MiB on disk\n\n\
-        | | took, s | no write accepted for, s | slowest `/livez`, s | memory afterwards, MiB |\n\
-        |---|---:|---:|---:|---:|",
+        | | took, s | CPU time, s | read from disk, MiB | no write accepted for, s | slowest `/livez`, s \
+        | memory afterwards, MiB |\n\
+        |---|---:|---:|---:|---:|---:|---:|",
         count(*keys),
         number(Some(*disk_mib), 0),
     );
@@ -39,6 +40,8 @@ fn table(Size { keys, disk_mib, steps }: &Size) -> String {
         vec![
             step.title.to_owned(),
             number(Some(step.seconds), 1),
+            number(Some(step.usage.cpu_seconds), 1),
+            number(Some(step.usage.read_mib), 0),
             number(step.seen.as_ref().map(|seen| seen.gap_seconds), 2),
             number(step.seen.as_ref().map(|seen| seen.livez_seconds), 2),
             number(Some(step.memory_mib), 0),
@@ -55,6 +58,7 @@ fn method() -> String {
         - A restart ends with the first accepted write. During all other steps, another client writes every 5 ms.\n\
         - A second node joins with an empty directory, as the replacement of a member does, and is filled when it \
         answers a linearizable read. It stays for the last two steps, on the same disk.\n\
+        - CPU time and reads are the sums of the nodes. A read from the page cache does not count.\n\
         - Memory is `VmRSS` of the largest node. Every watch has its own key or range, and the watches share {streams} \
         streams.\n",
         value = count(VALUE_BYTES as u64),
