@@ -21,18 +21,19 @@ pub struct Cli {
 enum Command {
     /// Check the ratios between instruction counts, which bench/instructions takes
     Instructions(crate::instructions::Instructions),
+    /// Count the instructions of whole requests, and compare them with those of the last release
+    RequestCost(crate::request_cost::RequestCost),
     /// Start clusters of each system in turn, measure them, and write a page
     Compare(Box<crate::compare::Compare>),
 }
 
 impl Cli {
     pub fn run(self) -> Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         match self.command {
             Command::Instructions(instructions) => instructions.run(),
-            Command::Compare(compare) => {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-                runtime.block_on(compare.run())
-            }
+            Command::RequestCost(cost) => runtime.block_on(cost.run()),
+            Command::Compare(compare) => runtime.block_on(compare.run()),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! `bellwether-bench` has two subcommands:
+//! `bellwether-bench` has three subcommands:
 //!
 //! - `instructions` checks the instruction counts of the hot parts from callgrind ([`instructions`]).
+//! - `request-cost` compares the instructions of whole requests with those of the last release ([`request_cost`]).
 //! - `compare` starts clusters of each system in turn, loads them in the same way, stops their
 //!   leaders, measures their memory, and writes the page with the ratios ([`compare`]).
 //!
@@ -12,6 +13,7 @@ mod compare;
 mod instructions;
 mod number;
 mod probe;
+mod request_cost;
 
 use std::process::ExitCode;
 

@@ -4,7 +4,7 @@
 //! ([`ordinary`]). The others measure the load of a control plane and the cost of idling ([`kubernetes`]), ten million
 //! keys and a million watches ([`scale`]), and the effect of requests for very many keys on other clients ([`heavy`]).
 
-mod accepted;
+pub mod accepted;
 mod client;
 mod gaps;
 mod heavy;

@@ -1,0 +1,193 @@
+//! Counts the instructions that a cluster executes for one request, in this version and in the last release.
+//!
+//! Timings vary by a third on a shared machine, so a feature that adds a tenth to each request goes unseen in them.
+//! Here three nodes run under callgrind, and one client sends one request at a time to the leader. So batches have
+//! the same size in every run, and the counts repeat within a few percent. The kernel's instructions do not count.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use bellwether_load::target::etcd::EtcdTarget;
+use bellwether_load::target::http::{Body, HttpTarget};
+use bellwether_load::target::{Freshness, Route, Session, Swap, Target};
+use bellwether_testkit::Cluster;
+use bytes::Bytes;
+
+use crate::compare::accepted;
+use crate::number::{count, number};
+
+/// The most instructions of a request, relative to the last release. The rest is room for the noise of the timers.
+const MAX_RATIO: f64 = 1.1;
+const KEYS: usize = 1000;
+/// valgrind translates code when it first runs, so these requests are slow, and heartbeats would count for more.
+const WARM_UP_KEYS: usize = 100;
+const VALUE_BYTES: usize = 256;
+/// A node under callgrind is some thirty times slower, which must not look like a lost leader. Rare heartbeats also
+/// keep the counts from depending on the duration of the run.
+const SETTINGS: [(&str, &str); 2] = [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEAT_MS", "500")];
+
+/// Compares the instructions per request of two programs
+#[derive(Debug, clap::Args)]
+pub struct RequestCost {
+    /// The Bellwether binary
+    #[arg(long, value_name = "PATH")]
+    bellwether: PathBuf,
+
+    /// The binary of the last release
+    #[arg(long, value_name = "PATH")]
+    before: PathBuf,
+
+    /// A directory for the clusters, and for callgrind's profiles
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+}
+
+#[derive(Clone, Copy)]
+enum Request {
+    Put,
+    Get,
+    Swap,
+}
+
+/// The others find the keys that the puts have made.
+const REQUESTS: [(&str, Request); 3] =
+    [("put", Request::Put), ("linearizable get", Request::Get), ("compare-and-swap", Request::Swap)];
+
+/// The name of a request, and the instructions of all nodes for it.
+type Costs = Vec<(String, u64)>;
+
+impl RequestCost {
+    pub async fn run(self) -> Result<()> {
+        let now = measure(&self.bellwether, &self.dir.join("now")).await.context("this version")?;
+        let before = measure(&self.before, &self.dir.join("before")).await.context("the last release")?;
+
+        println!("{:28}{:>12}{:>14}{:>8}", "instructions per request", "now", "last release", "ratio");
+        let mut too_costly = Vec::new();
+        for ((name, now), (_, before)) in now.into_iter().zip(before) {
+            let ratio = now as f64 / before as f64;
+            println!("{name:28}{:>12}{:>14}{:>8}", count(now), count(before), number(Some(ratio), 2));
+            if ratio > MAX_RATIO {
+                too_costly.push(name);
+            }
+        }
+        ensure!(
+            too_costly.is_empty(),
+            "more than {MAX_RATIO} times the instructions of the last release: {}. \
+            `callgrind_annotate` reads the profiles in {}",
+            too_costly.join("; "),
+            self.dir.display()
+        );
+        Ok(())
+    }
+}
+
+async fn measure(program: &Path, dir: &Path) -> Result<Costs> {
+    let profiles = dir.join("profiles");
+    let wrapper = write_wrapper(program, &profiles)?;
+    let cluster = Cluster::bellwether(&wrapper, &dir.join("cluster"), &SETTINGS)?;
+    let etcd = EtcdTarget::new(&cluster.urls(), None)?;
+    cluster.launch_all()?;
+    accepted::until_whole(&etcd).await?;
+
+    let http = HttpTarget::new(&cluster.urls(), Body::Json, None)?;
+    let mut callgrind = Callgrind { pids: cluster.pids(), profiles, dumps: 0 };
+    let mut costs = measure_protocol("gRPC", &etcd, &mut callgrind).await?;
+    costs.extend(measure_protocol("HTTP", &http, &mut callgrind).await?);
+    cluster.check()?;
+    Ok(costs)
+}
+
+async fn measure_protocol(protocol: &str, target: &impl Target, callgrind: &mut Callgrind) -> Result<Costs> {
+    let mut session = target.session(Route::Leader).await?;
+    let keys: Vec<_> = (0..WARM_UP_KEYS + KEYS).map(|number| format!("{protocol}-{number:05}")).collect();
+    let (warm_up_keys, counted_keys) = keys.split_at(WARM_UP_KEYS);
+
+    let mut costs = Vec::new();
+    for (name, request) in REQUESTS {
+        send(&mut session, request, warm_up_keys).await?;
+        callgrind.take_count()?;
+        send(&mut session, request, counted_keys).await?;
+        costs.push((format!("{protocol}: {name}"), callgrind.take_count()? / KEYS as u64));
+    }
+    Ok(costs)
+}
+
+async fn send(session: &mut impl Session, request: Request, keys: &[String]) -> Result<()> {
+    let value = Bytes::from(format!("\"{}\"", "v".repeat(VALUE_BYTES - 2)));
+    for key in keys {
+        match request {
+            Request::Put => session.put(key, &value).await?,
+            Request::Get => ensure!(session.get(key, Freshness::Linearizable).await?, "{key} is missing"),
+            Request::Swap => {
+                let swap = session.swap(&format!("new-{key}"), &value, 0).await?;
+                ensure!(matches!(swap, Swap::Done(_)), "new-{key} exists already");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes the directory `profiles` anew, with a script that runs the program under callgrind. Returns that script.
+fn write_wrapper(program: &Path, profiles: &Path) -> Result<PathBuf> {
+    if profiles.exists() {
+        std::fs::remove_dir_all(profiles)?;
+    }
+    std::fs::create_dir_all(profiles)?;
+    // The script finds both paths beside itself, so neither needs quoting.
+    let program = program.canonicalize().with_context(|| format!("looking for {}", program.display()))?;
+    std::os::unix::fs::symlink(program, profiles.join("bellwether"))?;
+
+    let wrapper = profiles.canonicalize()?.join("run");
+    let script = "#!/bin/sh\nexec valgrind --quiet --tool=callgrind --fair-sched=yes \
+        --callgrind-out-file=\"${0%/*}/%p\" \"${0%/*}/bellwether\" \"$@\"\n";
+    std::fs::write(&wrapper, script)?;
+    std::fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o755))?;
+    Ok(wrapper)
+}
+
+/// The counters of running nodes.
+struct Callgrind {
+    pids: Vec<u32>,
+    profiles: PathBuf,
+    /// callgrind numbers the profiles of each process from 1.
+    dumps: u32,
+}
+
+impl Callgrind {
+    /// The instructions of all nodes since the last call.
+    fn take_count(&mut self) -> Result<u64> {
+        self.dumps += 1;
+        let mut instructions = 0;
+        for pid in &self.pids {
+            let vgdb = Command::new("vgdb").args([&format!("--pid={pid}"), "dump"]).output();
+            let vgdb = vgdb.context("starting vgdb, which comes with valgrind")?;
+            ensure!(vgdb.status.success(), "vgdb: {}", String::from_utf8_lossy(&vgdb.stderr));
+
+            let path = self.profiles.join(format!("{pid}.{}", self.dumps));
+            let profile =
+                std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+            instructions += total(&profile).with_context(|| format!("{} has no count", path.display()))?;
+        }
+        Ok(instructions)
+    }
+}
+
+/// `None` for 0 too, because a ratio of zeros would pass any limit.
+fn total(profile: &str) -> Option<u64> {
+    let total = profile.lines().rev().find_map(|line| line.strip_prefix("totals: "))?;
+    total.trim().parse().ok().filter(|total| *total > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_profile_has_a_total() {
+        assert_eq!(total("events: Ir\nsummary: 42\n\nfn=(1) main\n0 42\n\ntotals: 42\n"), Some(42));
+        assert_eq!(total("events: Ir\nsummary: 42\n\nfn=(1) main\n"), None);
+        assert_eq!(total("totals: 0\n"), None);
+    }
+}
