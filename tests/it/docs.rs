@@ -193,7 +193,9 @@ fn troubleshooting_quotes_real_messages() {
     // The names of the doctor's causes are derived from their variants: `hung-disk` from `HungDisk`.
     let variants = read("crates/doctor/src/report.rs").to_lowercase();
     let is_cause = |name: &str| variants.contains(&format!(" {},\n", name.replace('-', "")));
-    let page = read("docs/troubleshooting.md");
+    let monitoring = read("docs/reference/monitoring.md");
+    let findings = monitoring.split("\n## ").find(|section| section.starts_with("Findings"));
+    let page = read("docs/troubleshooting.md") + findings.expect("a section about the doctor's findings");
 
     // Messages are the code in headings and in the first column of tables.
     let heads = page.lines().filter_map(|line| line.strip_prefix("### ").or(line.strip_prefix("| ")));

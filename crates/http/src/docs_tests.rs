@@ -84,6 +84,7 @@ async fn every_metric_that_is_named() {
     let pages = [
         include_str!("../../../docs/guides/operations.md"),
         include_str!("../../../docs/guides/security.md"),
+        include_str!("../../../docs/reference/monitoring.md"),
     ];
     let pages = pages.concat();
     let words = pages.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');

@@ -225,9 +225,13 @@ mod tests {
             "guides/recovery",
             "guides/security",
             "internals/elections",
+            "reference/chart",
             "reference/etcd-compatibility",
             "reference/guarantees",
             "reference/http-api",
+            "reference/monitoring",
+            "reference/networking",
+            "reference/recovery",
         ] {
             let path = format!("{}/docs/{page}.md", env!("CARGO_MANIFEST_DIR"));
             let text = std::fs::read_to_string(path).expect("a page of the repository");
@@ -257,9 +261,15 @@ mod tests {
 
         let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
         let guides = docs.join("guides").read_dir().expect("a directory").flatten().map(|entry| entry.path());
+        let others = [
+            "troubleshooting.md",
+            "reference/monitoring.md",
+            "reference/networking.md",
+            "reference/recovery.md",
+        ];
         // The grader sets variables for a student's node.
         for page in
-            guides.chain([docs.join("troubleshooting.md")]).filter(|page| !page.ends_with("grading.md"))
+            guides.chain(others.map(|page| docs.join(page))).filter(|page| !page.ends_with("grading.md"))
         {
             let text = std::fs::read_to_string(&page).expect("a page");
             let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
