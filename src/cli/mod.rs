@@ -57,7 +57,7 @@ Example:
 Exit codes: 0 success, 1 error (also if the output cannot be written), 2 invalid usage, \
 3 key not found, 4 precondition failed, 5 no leader, 6 timed out or outcome unknown, \
 7 authentication failed or permission denied, 8 a single node lost its directory, \
-9 done, but a part of the data is lost, 130 interrupted";
+9 done, but a part of the data is lost, 130 interrupted, 143 terminated";
 
 /// A replicated key-value store with leader election: one binary, JSON over HTTP, Raft
 /// underneath.
@@ -248,6 +248,17 @@ mod tests {
             assert!(help.contains(word), "{word} is missing in:\n{help}");
         }
         assert!(!help.contains("docs/"), "hidden commands stay hidden");
+    }
+
+    #[test]
+    fn every_argument_is_described() {
+        fn check(command: &clap::Command) {
+            for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+                assert!(argument.get_help().is_some(), "{}: {}", command.get_name(), argument.get_id());
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
     }
 
     /// Longer ones would be broken.

@@ -118,6 +118,9 @@ async fn any_revision_comes_back_despite_failovers_and_kills() {
 
     let status = out(&cluster, &format!("snapshot status {}", dir.display()));
     assert!(status.contains(&format!("revisions {first} to {last}")) && !status.contains("gap"), "{status}");
+    let json = out(&cluster, &format!("snapshot status {} --json", dir.display()));
+    let json: serde_json::Value = serde_json::from_str(&json).expect("only JSON");
+    assert!(json["spans"][0]["firstRevision"] == first && json["spans"][0]["lastRevision"] == last, "{json}");
     assert!(last > first + 50 && files(dir, ".db.zst").len() > 1, "{status}");
     let mut random = || first + rng.below((last - first) as usize) as u64;
     for revision in [first, last].into_iter().chain((0..20).map(|_| random())) {

@@ -3,6 +3,7 @@
 
 mod completion;
 mod guidance;
+mod json;
 mod messages;
 mod temporary;
 pub mod user;

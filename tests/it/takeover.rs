@@ -63,6 +63,9 @@ async fn data_of_each_version_is_complete_and_stays_as_it_was() {
         let told = String::from_utf8_lossy(&described.stdout).into_owned();
         assert!(described.status.success(), "{described:?}");
         assert!(told.contains(&format!("etcd {}", &name[5..])) && told.contains("later changes"), "{told}");
+        let json = bellwether(&["snapshot", "status", "--json", &dir.display().to_string()]).stdout;
+        let json: serde_json::Value = serde_json::from_slice(&json).expect("only JSON");
+        assert!(told.contains(&format!("{} keys at revision {}", json["keys"], json["revision"])), "{json}");
         start(&cluster, 0).await;
         answers_like_etcd(&cluster, name).await;
         cluster.kill9(0);

@@ -44,6 +44,7 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
         cluster.wait_equal_hashes().await;
         uses_format(&cluster, 3).await;
         assert!(run(&cluster, "status").contains("a rollback is possible"));
+        assert!(run(&cluster, "upgrade status").contains("reads format 3 is 0.1.0"));
         assert!(run(&cluster, "status --json").contains(r#""rollbackPossible":true"#));
 
         if with_own_key {

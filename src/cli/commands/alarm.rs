@@ -1,14 +1,14 @@
 //! `bellwether alarm`: lists and clears the alarms of etcd's API, which refuse writes until an operator clears them.
 
 use clap::Subcommand;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use bellwether_client::Client;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::output;
+use crate::cli::ui::output::{self, FormatArgs};
 
 const PATH: &str = "/v3/maintenance/alarm";
 
@@ -24,7 +24,10 @@ pub struct Alarm {
 #[derive(Debug, Subcommand)]
 enum AlarmAction {
     /// List the active alarms
-    List,
+    List {
+        #[command(flatten)]
+        format: FormatArgs,
+    },
     /// Clear the alarms. An alarm that a node has raised itself remains until its cause is fixed
     Disarm,
 }
@@ -43,19 +46,35 @@ struct Raised {
     alarm: String,
 }
 
+/// An alarm as the command prints it.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ActiveAlarm {
+    alarm: String,
+    /// In hexadecimal, as in `member list`.
+    member_id: Option<String>,
+}
+
+impl From<Raised> for ActiveAlarm {
+    fn from(Raised { member, alarm }: Raised) -> Self {
+        let id = member.and_then(|id| id.parse::<u64>().ok());
+        Self { alarm, member_id: id.map(|id| format!("{id:016x}")) }
+    }
+}
+
+impl ActiveAlarm {
+    fn cells(&self) -> [String; 2] {
+        [output::cell(&self.alarm).into_owned(), self.member_id.as_deref().unwrap_or("-").to_owned()]
+    }
+}
+
 impl Alarm {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let active = list(&client)?;
-        if let AlarmAction::List = self.action {
-            let row = |Raised { member, alarm }: &Raised| {
-                let id = member.as_ref().and_then(|id| id.parse::<u64>().ok());
-                [
-                    output::cell(alarm).into_owned(),
-                    id.map_or_else(|| "-".to_owned(), |id| format!("{id:016x}")),
-                ]
-            };
-            return output::print(output::table(["ALARM", "MEMBER"], active.iter().map(row)));
+        if let AlarmAction::List { format } = self.action {
+            let alarms: Vec<ActiveAlarm> = active.into_iter().map(ActiveAlarm::from).collect();
+            return output::records(format.format(), &alarms, ["ALARM", "MEMBER"], ActiveAlarm::cells);
         }
 
         for Raised { member, alarm } in &active {

@@ -35,12 +35,8 @@ impl Doctor {
         let survey = endpoints::run(Call::Read, survey::collect(&client, self.endpoints.are_named()?))?;
         let report = diagnose(&survey, &flags(&self.endpoints));
         match self.format.format() {
-            Format::Json => output::data(serde_json::to_vec(&report).map_err(Failure::error)?)?,
-            Format::Jsonl => {
-                for finding in &report.findings {
-                    output::data(serde_json::to_vec(finding).map_err(Failure::error)?)?;
-                }
-            }
+            Format::Json => output::json(&report)?,
+            Format::Jsonl => report.findings.iter().try_for_each(output::json)?,
             Format::Table | Format::Raw => output::print(text(&report))?,
         }
         match report.findings.iter().any(|finding| finding.severity == Severity::Serious) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use bellwether_base::size::size;
 use bellwether_client::{Key, encode_key};
@@ -14,7 +14,7 @@ use crate::cli::Failure;
 use crate::cli::backups::{self, FromArgs, Keys, Wanted};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::output;
+use crate::cli::ui::output::{self, FormatArgs};
 
 /// A smaller history is not worth a compaction, and its estimate is mostly error.
 const MIN_HISTORY_BYTES: u64 = 10_000;
@@ -33,10 +33,13 @@ pub struct Du {
     from: FromArgs,
 
     #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 struct Usage {
     keys: u64,
     bytes: u64,
@@ -44,13 +47,13 @@ struct Usage {
     history: Option<History>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 struct History {
     versions: u64,
     bytes: u64,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 struct Part {
     prefix: String,
     keys: u64,
@@ -65,6 +68,10 @@ impl Du {
             }
             None => self.ask()?,
         };
+        if self.format.format().is_json() {
+            return output::json(&usage);
+        }
+
         let line = |name: &str, keys: u64, bytes: u64| {
             [bytes.to_string(), keys.to_string(), output::cell(name).into_owned()]
         };

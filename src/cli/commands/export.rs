@@ -36,7 +36,7 @@ from another format, an import keeps them forever. \
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Export {
-    /// Export only keys that begin with this, such as config/. Their names in the file leave it out
+    /// Export only keys that begin with this, such as config/. The prefix is stripped from the exported names
     #[arg(default_value = "")]
     prefix: String,
 

@@ -58,7 +58,7 @@ pub struct Import {
     file: PathBuf,
 
     /// Copy the keys of a running etcd, with their leases, and follow its changes until Ctrl-C or SIGTERM.
-    /// Name its nodes, or a context that does. With nodes, --user, --cacert and the like are for both clusters
+    /// Takes endpoints or a context. With endpoints, the connection flags apply to both clusters
     #[arg(long, value_name = "ENDPOINTS", group = "place", conflicts_with_all = ["format", "flat", "dry_run", "since"])]
     etcd: Option<String>,
 

@@ -40,9 +40,15 @@ enum Action {
         ttl: Duration,
     },
     /// Renew a lease for its full TTL
-    Renew { lease: LeaseId },
+    Renew {
+        /// The ID of the lease, as `lease grant` or `lease list` prints it
+        lease: LeaseId,
+    },
     /// Revoke a lease, and delete its keys
-    Revoke { lease: LeaseId },
+    Revoke {
+        /// The ID of the lease, as `lease grant` or `lease list` prints it
+        lease: LeaseId,
+    },
     /// List all leases
     #[command(alias = "ls")]
     List {
@@ -51,6 +57,7 @@ enum Action {
     },
     /// Show a lease with its keys
     Show {
+        /// The ID of the lease, as `lease grant` or `lease list` prints it
         lease: LeaseId,
         #[command(flatten)]
         format: FormatArgs,

@@ -2,13 +2,14 @@
 
 use clap::Subcommand;
 use http::Method;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use bellwether_client::{Client, encode_key, parse_endpoint};
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::{complete, output};
+use crate::cli::ui::complete;
+use crate::cli::ui::output::{self, Format, FormatArgs};
 
 #[derive(Debug, clap::Args)]
 pub struct Member {
@@ -23,10 +24,14 @@ pub struct Member {
 enum MemberAction {
     /// List all members
     #[command(alias = "ls")]
-    List,
+    List {
+        #[command(flatten)]
+        format: FormatArgs,
+    },
     /// Add a member at URL. Start it there with `bellwether serve --join`. It copies the data and then
     /// becomes a voter
     Add {
+        /// The URL at which the members will reach the new node, such as http://node-4:4000
         url: String,
         /// Keep the member a learner, which has all data but no vote, until it is promoted
         #[arg(long)]
@@ -34,29 +39,35 @@ enum MemberAction {
     },
     /// Make a learner a voter
     Promote {
+        /// The member's name or ID, as `member list` shows them
         #[arg(add = complete::members())]
         member: String,
     },
     /// Remove a member permanently. Its process ends by itself
     Remove {
+        /// The member's name or ID, as `member list` shows them
         #[arg(add = complete::members())]
         member: String,
     },
     /// Replace a member by a new node at URL, as soon as the new node has all data
     Replace {
+        /// The member's name or ID, as `member list` shows them
         #[arg(add = complete::members())]
         member: String,
+        /// The URL at which the members will reach the new node, such as http://node-4:4000
         url: String,
     },
     /// Change the URL of a member
     Update {
+        /// The member's name or ID, as `member list` shows them
         #[arg(add = complete::members())]
         member: String,
+        /// Its new URL, such as http://node-3:4000
         url: String,
     },
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Known {
     node_id: String,
@@ -107,7 +118,7 @@ impl Member {
             Ok::<_, Failure>(format!("/v1/members/{}{query}", encoded(member)?))
         };
         let (method, path) = match &action {
-            MemberAction::List => return list(&client),
+            MemberAction::List { format } => return list(&client, format.format()),
             MemberAction::Add { url: at, learner } => {
                 (Method::POST, format!("/v1/members?url={}&learner={learner}", encoded(at)?))
             }
@@ -123,7 +134,7 @@ impl Member {
         };
         let answer = ask(&client, method, &path)?;
         let done = match &action {
-            MemberAction::List => return Ok(()),
+            MemberAction::List { .. } => return Ok(()),
             MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
                 let id = answer.member_id.as_deref().unwrap_or_default();
                 let any = answer.members.iter().find(|member| member.started);
@@ -157,7 +168,7 @@ fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {
     serde_json::from_slice(&answer).map_err(Failure::error)
 }
 
-fn list(client: &Client) -> Result<(), Failure> {
+fn list(client: &Client, format: Format) -> Result<(), Failure> {
     let answer = ask(client, Method::GET, "/v1/members")?;
     let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"];
     let line = |member: &Known| {
@@ -170,5 +181,5 @@ fn list(client: &Client) -> Result<(), Failure> {
         [&member.node_id, &member.member_id, votes, &version, &member.url]
             .map(|text| output::cell(text).into_owned())
     };
-    output::print(output::table(head, answer.members.iter().map(line)))
+    output::records(format, &answer.members, head, line)
 }

@@ -50,6 +50,8 @@ enum SnapshotAction {
         file: PathBuf,
         #[command(flatten)]
         check: Check,
+        #[command(flatten)]
+        format: output::FormatArgs,
     },
     /// Create the data directory for the first node of a new cluster, from a backup of Bellwether or etcd
     Restore(Box<RestoreFile>),
@@ -123,7 +125,9 @@ impl Snapshot {
     pub fn run(self) -> Result<(), Failure> {
         match self.action {
             SnapshotAction::Save(save) => save.run(),
-            SnapshotAction::Status { file, check } => status::run(&file, check.skip_hash_check),
+            SnapshotAction::Status { file, check, format } => {
+                status::run(&file, check.skip_hash_check, format.format())
+            }
             SnapshotAction::Restore(restore) => restore.run(),
         }
     }

@@ -15,7 +15,7 @@ use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::every_member;
 use crate::cli::ui::output;
-use crate::cli::ui::output::{Format, FormatArgs};
+use crate::cli::ui::output::FormatArgs;
 
 /// The tables then fit on one screen.
 const ROWS: usize = 10;
@@ -98,12 +98,7 @@ impl Top {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let report = endpoints::run(Call::Read, collect(&client))?;
-        match self.format.format() {
-            Format::Json | Format::Jsonl => {
-                output::data(serde_json::to_vec(&report).map_err(Failure::error)?)
-            }
-            Format::Table | Format::Raw => output::print(report.tables()),
-        }
+        if self.format.format().is_json() { output::json(&report) } else { output::print(report.tables()) }
     }
 }
 

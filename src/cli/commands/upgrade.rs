@@ -4,11 +4,12 @@ use bellwether_base::proto::BATCH_FORMAT;
 use bellwether_client::{Client, LogFormat};
 use clap::Subcommand;
 use futures::future::join_all;
+use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::log_format::describe;
-use crate::cli::ui::output;
+use crate::cli::ui::log_format::{describe, oldest_reader};
+use crate::cli::ui::output::{self, FormatArgs};
 
 #[derive(Debug, clap::Args)]
 pub struct Upgrade {
@@ -21,8 +22,11 @@ pub struct Upgrade {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeAction {
-    /// Show the format of the cluster's log, and whether a rollback is still possible
-    Status,
+    /// Show the format of the cluster's log, and the oldest version to which you can roll back
+    Status {
+        #[command(flatten)]
+        flags: FormatArgs,
+    },
     /// Use the newest format, once all members run the new version. This ends the possibility of a rollback
     Finish,
 }
@@ -31,7 +35,7 @@ impl Upgrade {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let format = match self.action {
-            UpgradeAction::Status => endpoints::run(Call::Read, format(&client))?,
+            UpgradeAction::Status { .. } => endpoints::run(Call::Read, format(&client))?,
             UpgradeAction::Finish => endpoints::run(Call::Write, finish(&client))?,
         };
         if format.newest < BATCH_FORMAT {
@@ -40,7 +44,14 @@ impl Upgrade {
             );
         }
         match self.action {
-            UpgradeAction::Status => output::line(describe(format)),
+            UpgradeAction::Status { flags } if flags.format().is_json() => output::json(&json!({
+                "inUse": format.in_use,
+                "readByAll": format.read_by_all,
+                "newest": format.newest,
+                "rollbackPossible": format.rollback_possible,
+                "oldestVersion": oldest_reader(format.in_use),
+            })),
+            UpgradeAction::Status { .. } => output::line(describe(format)),
             UpgradeAction::Finish => output::done(describe(format)),
         }
     }

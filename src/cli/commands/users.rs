@@ -50,22 +50,42 @@ enum UserAction {
     #[command(alias = "ls")]
     List,
     /// List the roles of a user
-    Get { user: String },
+    Get {
+        /// The name of the user
+        user: String,
+    },
     /// Add a user. The password is read from the terminal or from standard input
     Add {
+        /// The name of the user
         user: String,
         /// Add a user without a password, who can log in only with a certificate
         #[arg(long)]
         no_password: bool,
     },
     /// Delete a user
-    Delete { user: String },
+    Delete {
+        /// The name of the user
+        user: String,
+    },
     /// Change the password of a user. All earlier logins expire
-    Passwd { user: String },
+    Passwd {
+        /// The name of the user
+        user: String,
+    },
     /// Grant a role to a user
-    GrantRole { user: String, role: String },
+    GrantRole {
+        /// The name of the user
+        user: String,
+        /// The name of the role
+        role: String,
+    },
     /// Revoke a role from a user
-    RevokeRole { user: String, role: String },
+    RevokeRole {
+        /// The name of the user
+        user: String,
+        /// The name of the role
+        role: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -83,20 +103,32 @@ enum RoleAction {
     #[command(alias = "ls")]
     List,
     /// List the permissions of a role
-    Get { role: String },
+    Get {
+        /// The name of the role
+        role: String,
+    },
     /// Add a role. It has no permissions yet
-    Add { role: String },
+    Add {
+        /// The name of the role
+        role: String,
+    },
     /// Delete a role, and revoke it from all users
-    Delete { role: String },
+    Delete {
+        /// The name of the role
+        role: String,
+    },
     /// Grant a role the permission to read or write keys
     GrantPermission {
+        /// The name of the role
         role: String,
+        /// The access that the role gets
         kind: Kind,
         #[command(flatten)]
         keys: Keys,
     },
     /// Revoke a permission from a role. Name the same keys as when it was granted
     RevokePermission {
+        /// The name of the role
         role: String,
         #[command(flatten)]
         keys: Keys,

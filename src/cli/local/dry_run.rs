@@ -41,7 +41,7 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
         // The flags are checked before the downtime begins, but a running etcd changes its files while they are read.
         let opened = OverlayDisk::of_etcd(&etcd, &std::env::temp_dir());
         if !opened.is_err_and(|error| error.kind() == ErrorKind::ResourceBusy) {
-            return etcd_data::describe(&etcd);
+            return etcd_data::describe(&etcd, output::Format::Table);
         }
         output::note("etcd is running, so its data was not checked: run this again when it has stopped");
         return output::line(format_args!("{name} would take over the data in {}", etcd.display()));

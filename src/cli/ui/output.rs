@@ -14,6 +14,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use bellwether_client::{KeyValue, Value, Written};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
 
 use crate::cli::Failure;
 use crate::cli::ui::suggestions;
@@ -32,6 +33,13 @@ pub enum Format {
     Jsonl,
     /// Only the values, without quotes
     Raw,
+}
+
+impl Format {
+    /// For a result that is one object, which looks the same in both JSON formats.
+    pub fn is_json(self) -> bool {
+        matches!(self, Self::Json | Self::Jsonl)
+    }
 }
 
 /// The flags of commands with a result in several forms.
@@ -109,6 +117,26 @@ pub fn written(written: &Written, key: &str, json: bool) -> Result<(), Failure> 
 /// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
 pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
     more(write_data(&[line.as_ref(), b"\n"].concat()))
+}
+
+/// Prints a value as one line of JSON.
+pub fn json(value: &impl Serialize) -> Result<(), Failure> {
+    data(serde_json::to_vec(value).map_err(Failure::error)?)
+}
+
+/// Prints a short list. `cells` gives the row of a record in the table, and the raw format has only its first cell.
+pub fn records<T: Serialize, const N: usize>(
+    format: Format,
+    records: &[T],
+    head: [&str; N],
+    cells: impl Fn(&T) -> [String; N],
+) -> Result<(), Failure> {
+    match format {
+        Format::Json => json(&records),
+        Format::Jsonl => records.iter().try_for_each(json),
+        Format::Raw => records.iter().try_for_each(|record| row(&cells(record)[0])),
+        Format::Table => print(table(head, records.iter().map(cells))),
+    }
 }
 
 /// Prints a line of a table whose end is not known. If nobody reads it any more, the command ends, without an

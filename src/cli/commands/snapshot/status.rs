@@ -4,24 +4,25 @@ use std::path::Path;
 
 use bellwether_base::env::Workers;
 use bellwether_node::Restored;
+use serde_json::json;
 
 use super::OPEN_IN_ETCD;
 use crate::cli::backups::changes::Check;
 use crate::cli::backups::coverage::{Coverage, Span};
 use crate::cli::backups::{self, History};
 use crate::cli::local::etcd_data;
-use crate::cli::ui::output;
+use crate::cli::ui::output::{self, Format};
 use crate::cli::{Failure, cannot};
 
-pub fn run(path: &Path, skips_hash: bool) -> Result<(), Failure> {
+pub fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
     match path {
-        _ if !path.is_dir() => describe_file(path, skips_hash),
-        _ if path.join("member").exists() => etcd_data::describe(path),
-        _ => describe_directory(path),
+        _ if !path.is_dir() => describe_file(path, skips_hash, format),
+        _ if path.join("member").exists() => etcd_data::describe(path, format),
+        _ => describe_directory(path, format),
     }
 }
 
-fn describe_file(path: &Path, skips_hash: bool) -> Result<(), Failure> {
+fn describe_file(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
     let backup = backups::open(path, None, History::Short, skips_hash)?.file;
     let Restored { keys, revision, .. } = backup.look(&Workers::Threads).map_err(cannot("read", path))?;
     let is_open = backup.is_open_in_etcd().map_err(cannot("read", path))?;
@@ -40,19 +41,21 @@ fn describe_file(path: &Path, skips_hash: bool) -> Result<(), Failure> {
     } else {
         "complete"
     };
+    if format.is_json() {
+        return output::json(
+            &json!({"kind": "file", "keys": keys, "revision": revision, "verdict": verdict}),
+        );
+    }
     output::line(format_args!("{}: {keys} keys at revision {revision}, {verdict}", path.display()))
 }
 
-fn describe_directory(dir: &Path) -> Result<(), Failure> {
+fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
     let Coverage { spans, faults, notes, unreachable_end, .. } = Coverage::read(dir, Check::Everything)?;
-    for (place, span) in spans.iter().enumerate() {
-        let before = place.checked_sub(1).map(|before| &spans[before]);
-        if let Some(before) = before {
-            output::line(gap(before, span))?;
-        }
-        let (name, fulls) = (span.series.name(), span.fulls.len());
-        let noun = if fulls == 1 { "full backup" } else { "full backups" };
-        output::line(format_args!("{name}: {}, {fulls} {noun}", span.describe()))?;
+    if format.is_json() {
+        let spans: Vec<_> = spans.iter().map(span_as_json).collect();
+        output::json(&json!({"kind": "directory", "spans": spans, "faults": faults}))?;
+    } else {
+        print_spans(&spans)?;
     }
     notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
     faults.iter().for_each(|fault| output::error(fault));
@@ -64,8 +67,33 @@ fn describe_directory(dir: &Path) -> Result<(), Failure> {
         }
         _ if unreachable_end.is_some() => Err(Failure::error("the newest state cannot be restored")
             .hint("if its first full backup is on its way, try again later")),
+        _ if format.is_json() => Ok(()),
         (true, _) => output::line(format_args!("{}: all files are sound", dir.display())),
     }
+}
+
+fn print_spans(spans: &[Span]) -> Result<(), Failure> {
+    for (place, span) in spans.iter().enumerate() {
+        let before = place.checked_sub(1).map(|before| &spans[before]);
+        if let Some(before) = before {
+            output::line(gap(before, span))?;
+        }
+        let (name, fulls) = (span.series.name(), span.fulls.len());
+        let noun = if fulls == 1 { "full backup" } else { "full backups" };
+        output::line(format_args!("{name}: {}, {fulls} {noun}", span.describe()))?;
+    }
+    Ok(())
+}
+
+fn span_as_json(span: &Span) -> serde_json::Value {
+    json!({
+        "series": span.series.name(),
+        "firstRevision": span.first(),
+        "lastRevision": span.last(),
+        "firstTimeMs": span.times_ms.map(|(first, _)| first),
+        "lastTimeMs": span.times_ms.map(|(_, last)| last),
+        "fullBackups": span.fulls.len(),
+    })
 }
 
 /// What lies between two spans.
