@@ -1,8 +1,9 @@
 //! Counts the instructions that a cluster executes for one request, in this version and in the last release.
 //!
 //! Timings vary by a third on a shared machine, so a feature that adds a tenth to each request goes unseen in them.
-//! Here three nodes run under callgrind, and one client sends one request at a time to the leader. So batches have
-//! the same size in every run, and the counts repeat within a few percent. The kernel's instructions do not count.
+//! Here three nodes run under callgrind, and one client sends one request at a time. So batches have the same size in
+//! every run, and the counts repeat within a few percent. The kernel's instructions do not count, and the size of
+//! batches under load is left to `compare`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::{Body, HttpTarget};
 use bellwether_load::target::{Freshness, Route, Session, Swap, Target};
-use bellwether_testkit::Cluster;
+use bellwether_testkit::{Cluster, NODES};
 use bytes::Bytes;
 
 use crate::compare::accepted;
@@ -63,11 +64,11 @@ impl RequestCost {
         let now = measure(&self.bellwether, &self.dir.join("now")).await.context("this version")?;
         let before = measure(&self.before, &self.dir.join("before")).await.context("the last release")?;
 
-        println!("{:28}{:>12}{:>14}{:>8}", "instructions per request", "now", "last release", "ratio");
+        println!("{:36}{:>12}{:>14}{:>8}", "instructions per request", "now", "last release", "ratio");
         let mut too_costly = Vec::new();
         for ((name, now), (_, before)) in now.into_iter().zip(before) {
             let ratio = now as f64 / before as f64;
-            println!("{name:28}{:>12}{:>14}{:>8}", count(now), count(before), number(Some(ratio), 2));
+            println!("{name:36}{:>12}{:>14}{:>8}", count(now), count(before), number(Some(ratio), 2));
             if ratio > MAX_RATIO {
                 too_costly.push(name);
             }
@@ -93,15 +94,17 @@ async fn measure(program: &Path, dir: &Path) -> Result<Costs> {
 
     let http = HttpTarget::new(&cluster.urls(), Body::Json, None)?;
     let mut callgrind = Callgrind { pids: cluster.pids(), profiles, dumps: 0 };
-    let mut costs = measure_protocol("gRPC", &etcd, &mut callgrind).await?;
-    costs.extend(measure_protocol("HTTP", &http, &mut callgrind).await?);
+    let follower = Route::Node((etcd.leader().await? + 1) % NODES);
+    let mut costs = measure_session("gRPC", etcd.session(Route::Leader).await?, &mut callgrind).await?;
+    costs.extend(measure_session("gRPC, follower", etcd.session(follower).await?, &mut callgrind).await?);
+    costs.extend(measure_session("HTTP", http.session(Route::Leader).await?, &mut callgrind).await?);
     cluster.check()?;
     Ok(costs)
 }
 
-async fn measure_protocol(protocol: &str, target: &impl Target, callgrind: &mut Callgrind) -> Result<Costs> {
-    let mut session = target.session(Route::Leader).await?;
-    let keys: Vec<_> = (0..WARM_UP_KEYS + KEYS).map(|number| format!("{protocol}-{number:05}")).collect();
+async fn measure_session(title: &str, mut session: impl Session, callgrind: &mut Callgrind) -> Result<Costs> {
+    let prefix = title.replace(", ", "-");
+    let keys: Vec<_> = (0..WARM_UP_KEYS + KEYS).map(|number| format!("{prefix}-{number:05}")).collect();
     let (warm_up_keys, counted_keys) = keys.split_at(WARM_UP_KEYS);
 
     let mut costs = Vec::new();
@@ -109,7 +112,7 @@ async fn measure_protocol(protocol: &str, target: &impl Target, callgrind: &mut 
         send(&mut session, request, warm_up_keys).await?;
         callgrind.take_count()?;
         send(&mut session, request, counted_keys).await?;
-        costs.push((format!("{protocol}: {name}"), callgrind.take_count()? / KEYS as u64));
+        costs.push((format!("{title}: {name}"), callgrind.take_count()? / KEYS as u64));
     }
     Ok(costs)
 }
