@@ -268,9 +268,7 @@ impl Client {
 
     /// The status of the node at `endpoint`.
     pub async fn status_of(&self, endpoint: &str) -> Result<NodeStatus, Error> {
-        let response = self.ask(endpoint, "/status").await?;
-        // A refusal has a reason, which is more use than the field that its body lacks.
-        reply::parse(&response).or_else(|odd| reply::call_result(&response).and(Err(odd)))
+        reply::parse_status(&self.ask(endpoint, "/status").await?)
     }
 
     /// Whether the node at `endpoint` is ready to serve, with the text of its answer (`/readyz`).

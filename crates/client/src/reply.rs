@@ -353,6 +353,11 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Re
     serde_json::from_slice(response.body()).map_err(|error| odd(response, error))
 }
 
+/// Parses a reply to `/status`. A refusal has a reason, which is more use than the field that its body lacks.
+pub(crate) fn parse_status<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Result<T, Error> {
+    parse(response).or_else(|odd| call_result(response).and(Err(odd)))
+}
+
 /// The reply to a request whose subject always exists.
 pub(crate) fn found(response: Option<Response<Bytes>>) -> Result<Response<Bytes>, Error> {
     response.ok_or_else(|| Error::Server { status: 404, message: "not found".to_owned() })

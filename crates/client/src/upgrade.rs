@@ -51,7 +51,7 @@ impl WholeStatus {
 
 impl Client {
     pub(crate) async fn whole_status_of(&self, endpoint: &str) -> Result<WholeStatus, Error> {
-        reply::parse(&self.ask(endpoint, "/status").await?)
+        reply::parse_status(&self.ask(endpoint, "/status").await?)
     }
 
     /// Returns `None` if the node at `endpoint` has no cluster yet, or runs a version that does not say.

@@ -121,12 +121,18 @@ pub fn cannot<E: Display>(tried: &str, path: &Path) -> impl FnOnce(E) -> Failure
     move |error| Failure::error(format!("cannot {tried} {}: {error}", path.display()))
 }
 
+/// A node with TLS answers a plain request with these words.
+const SPEAKS_TLS: &str = "This port speaks TLS";
+const USE_HTTPS: &str = "write https:// in --endpoint, and add --cacert for a private CA";
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let (exit, hint) = match &error {
             Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
             Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
+            Error::Unreachable { why } if why.contains(SPEAKS_TLS) => (Exit::Error, Some(USE_HTTPS)),
+            Error::NoLeader { why } if why.contains(SPEAKS_TLS) => (Exit::NoLeader, Some(USE_HTTPS)),
             Error::Unreachable { why } => (Exit::Error, Some(hint_for(ConnectFault::named_in(why)))),
             // With TLS 1.3, a client learns of the refusal only after it has sent its request.
             Error::NoLeader { why }

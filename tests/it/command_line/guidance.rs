@@ -1,7 +1,7 @@
 //! Users find the right command, and a hint works when it is pasted.
 
 use super::user::User;
-use crate::support::{Up, bellwether, told};
+use crate::support::{Cluster, Up, bellwether, told};
 
 /// The command between the backquotes of a hint.
 fn quoted(told: &str) -> &str {
@@ -81,4 +81,14 @@ async fn files_of_other_tools_are_read_as_they_are_meant() {
     let back =
         user.done("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&back.out).expect("JSON"), values);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_endpoint_of_a_node_with_tls_is_told_to_use_https() {
+    let cluster = Cluster::started_with_tls(1, &[]).await;
+    let endpoint = format!("--endpoint=http://127.0.0.1:{}", cluster.port(0));
+    for command in [&["get", "a"][..], &["put", "a", "1"], &["member", "list"]] {
+        let text = told(&bellwether(&[command, &[&endpoint]].concat()));
+        assert!(text.contains("https://") && !text.contains("bellwether up"), "{command:?}: {text}");
+    }
 }
