@@ -120,6 +120,7 @@ async fn any_revision_comes_back_despite_failovers_and_kills() {
     assert!(status.contains(&format!("revisions {first} to {last}")) && !status.contains("gap"), "{status}");
     let json = out(&cluster, &format!("snapshot status {} --json", dir.display()));
     let json: serde_json::Value = serde_json::from_str(&json).expect("only JSON");
+    assert_eq!(json["verdict"], "complete");
     assert!(json["spans"][0]["firstRevision"] == first && json["spans"][0]["lastRevision"] == last, "{json}");
     assert!(last > first + 50 && files(dir, ".db.zst").len() > 1, "{status}");
     let mut random = || first + rng.below((last - first) as usize) as u64;
@@ -168,6 +169,8 @@ async fn a_file_that_is_damaged_missing_or_cut_off_is_named_and_gives_no_wrong_d
         for version in versions {
             version.map_or_else(|| fs::remove_file(file), |bytes| fs::write(file, bytes)).expect("changed");
             expect_failure(&run(&node, &format!("snapshot status {}", dir.display())), 1, &name);
+            let json = run(&node, &format!("snapshot status {} --json", dir.display())).stdout;
+            assert!(String::from_utf8_lossy(&json).contains(r#""verdict":"incomplete""#));
             expect_failure(&read(""), 1, &name);
             expect_failure(&read(" --at 5"), 1, &name);
             assert!(

@@ -44,7 +44,7 @@ async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
         cluster.wait_equal_hashes().await;
         uses_format(&cluster, 3).await;
         assert!(run(&cluster, "status").contains("a rollback is possible"));
-        assert!(run(&cluster, "upgrade status").contains("reads format 3 is 0.1.0"));
+        assert!(run(&cluster, "upgrade status").contains("reads format 3 is 0.2.0"));
         assert!(run(&cluster, "status --json").contains(r#""rollbackPossible":true"#));
 
         if with_own_key {
@@ -132,8 +132,10 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
         if i < 2 {
             let leader = cluster.wait_leader().await;
             assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
-            let endpoints = format!("--endpoint={}", cluster.urls().join(","));
-            assert!(!bellwether(&["upgrade", "finish", &endpoints]).status.success());
+            // The last member is still old, and does not know that the others are new.
+            let refused = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(2))]);
+            let text = told(&refused);
+            assert!(!refused.status.success() && text.contains("older version"), "{text}");
         }
         doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;
     }

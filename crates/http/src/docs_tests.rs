@@ -12,6 +12,7 @@ use crate::routes::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_
 use bellwether_api::limits::Limits;
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
 use bellwether_api::long_reads;
+use bellwether_base::metrics::RequestLabels;
 use bellwether_node::Caller;
 use bellwether_node::config::Memory;
 use bellwether_node::testing::leading_node;
@@ -75,6 +76,8 @@ async fn every_metric_that_is_named() {
     // A metric with labels is shown once it has a value.
     session.metrics().refuse("inflight");
     session.metrics().count_state_check("agrees");
+    let put = RequestLabels { method: "PUT", route: "/key/{key}", status: "2xx" };
+    session.metrics().request_seconds.get_or_create(&put).observe(0.001);
     session.metrics().note_certificate("node.crt", 1);
     let reply = scrape::Scrape::new(session.clone(), Default::default())
         .get(&session, &http::HeaderMap::new())

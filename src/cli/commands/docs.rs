@@ -16,6 +16,7 @@ const MS_PER_SECOND: u32 = 1000;
 
 #[derive(Debug, Args)]
 pub struct Docs {
+    /// The page to print
     // The first version had only this page, and no argument.
     #[arg(default_value = "configuration")]
     page: Page,

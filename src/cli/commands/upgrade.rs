@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::every_member;
 use crate::cli::ui::log_format::{describe, oldest_reader};
 use crate::cli::ui::output::{self, FormatArgs};
 
@@ -35,12 +36,12 @@ impl Upgrade {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let format = match self.action {
-            UpgradeAction::Status { .. } => endpoints::run(Call::Read, format(&client))?,
+            UpgradeAction::Status { .. } => endpoints::run(Call::Read, format(&client))?.0,
             UpgradeAction::Finish => endpoints::run(Call::Write, finish(&client))?,
         };
         if format.newest < BATCH_FORMAT {
             output::note(
-                "The leader runs an older version than this command. Finish again after you have upgraded it",
+                "The cluster runs an older version than this command. You can roll back an upgrade to this version until you finish it",
             );
         }
         match self.action {
@@ -57,29 +58,47 @@ impl Upgrade {
     }
 }
 
-/// The leader's view. If it runs an older version than another endpoint, it does not know that an upgrade is under way.
-async fn format(client: &Client) -> Result<LogFormat, Failure> {
+/// The name of a member, or its URL if it does not answer, and the newest format that it says it reads.
+type Reader = (String, Option<u32>);
+
+async fn ask_members(client: &Client) -> Vec<Reader> {
+    join_all(every_member::ask(client).await.into_iter().map(async |asked| {
+        let format = asked.client.log_format_of(asked.endpoint()).await.ok().flatten();
+        (asked.status.map_or(asked.url, |status| status.node_id), format.map(|format| format.newest))
+    }))
+    .await
+}
+
+/// The leader's view. If it runs an older version than another member, it does not know that an upgrade is under way.
+async fn format(client: &Client) -> Result<(LogFormat, Vec<Reader>), Failure> {
     let older = || Failure::error("the leader runs an older version").hint("upgrade all members first");
     let mut format = client.log_format().await?.ok_or_else(older)?;
 
-    let others = join_all(client.endpoints().iter().map(|endpoint| client.log_format_of(endpoint))).await;
-    let newest = others.into_iter().flatten().flatten().map(|other| other.newest);
-    format.newest = newest.fold(format.newest, u32::max);
+    let members = ask_members(client).await;
+    format.newest = members.iter().filter_map(|(_, newest)| *newest).fold(format.newest, u32::max);
     format.rollback_possible = format.in_use < format.newest;
-    Ok(format)
+    Ok((format, members))
 }
 
 async fn finish(client: &Client) -> Result<LogFormat, Failure> {
-    let before = format(client).await?;
+    let (before, members) = format(client).await?;
     if !before.rollback_possible {
         return Ok(before);
     }
     if before.read_by_all < before.newest {
-        let failure =
-            Failure::error(format!("not all members are known to read log format {}", before.newest));
-        return Err(failure
-            .hint("upgrade and start all members first; `bellwether member list` shows their versions"));
+        return Err(not_upgraded(&members, before.newest));
     }
+
     client.finish_upgrade().await?;
-    format(client).await
+    Ok(format(client).await?.0)
+}
+
+fn not_upgraded(members: &[Reader], wanted: u32) -> Failure {
+    let mut message = format!("not all members are known to read log format {wanted}");
+    for (name, newest) in members.iter().filter(|(_, newest)| *newest < Some(wanted)) {
+        let why = if newest.is_some() { "runs an older version" } else { "is down or runs an older version" };
+        message.push_str(&format!("; {} {why}", output::cell(name)));
+    }
+    Failure::error(message)
+        .hint("upgrade and start all members first; `bellwether member list` shows their versions")
 }

@@ -53,7 +53,9 @@ fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
     let Coverage { spans, faults, notes, unreachable_end, .. } = Coverage::read(dir, Check::Everything)?;
     if format.is_json() {
         let spans: Vec<_> = spans.iter().map(span_as_json).collect();
-        output::json(&json!({"kind": "directory", "spans": spans, "faults": faults}))?;
+        let is_complete = faults.is_empty() && !spans.is_empty() && unreachable_end.is_none();
+        let verdict = if is_complete { "complete" } else { "incomplete" };
+        output::json(&json!({"kind": "directory", "verdict": verdict, "spans": spans, "faults": faults}))?;
     } else {
         print_spans(&spans)?;
     }
