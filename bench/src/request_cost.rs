@@ -28,6 +28,14 @@ const VALUE_BYTES: usize = 256;
 /// A node under callgrind is some thirty times slower, which must not look like a lost leader. Rare heartbeats also
 /// keep the counts from depending on the duration of the run.
 const SETTINGS: [(&str, &str); 2] = [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEAT_MS", "500")];
+/// Runs a node under callgrind. valgrind removes the vDSO, but `prctl(PR_GET_AUXV)` still gives its address, at which
+/// rustix would crash. So strace lets that call fail, and rustix reads valgrind's `/proc/self/auxv` instead. A node gets no
+/// `PATH`, so the shell exports its default one.
+const WRAPPER: &str = r#"#!/bin/sh
+export PATH
+exec strace -D -f --seccomp-bpf -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL \
+    valgrind --quiet --tool=callgrind --fair-sched=yes --callgrind-out-file="${0%/*}/%p" "${0%/*}/bellwether" "$@"
+"#;
 
 /// Compares the instructions per request of two programs
 #[derive(Debug, clap::Args)]
@@ -143,9 +151,7 @@ fn write_wrapper(program: &Path, profiles: &Path) -> Result<PathBuf> {
     std::os::unix::fs::symlink(program, profiles.join("bellwether"))?;
 
     let wrapper = profiles.canonicalize()?.join("run");
-    let script = "#!/bin/sh\nexec valgrind --quiet --tool=callgrind --fair-sched=yes \
-        --callgrind-out-file=\"${0%/*}/%p\" \"${0%/*}/bellwether\" \"$@\"\n";
-    std::fs::write(&wrapper, script)?;
+    std::fs::write(&wrapper, WRAPPER)?;
     std::fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o755))?;
     Ok(wrapper)
 }
@@ -164,7 +170,9 @@ impl Callgrind {
         self.dumps += 1;
         let mut instructions = 0;
         for pid in &self.pids {
-            let vgdb = Command::new("vgdb").args([&format!("--pid={pid}"), "dump"]).output();
+            // vgdb must not interrupt the node with ptrace, which strace uses. A node's timers wake it anyway.
+            let vgdb =
+                Command::new("vgdb").args([&format!("--pid={pid}"), "--max-invoke-ms=0", "dump"]).output();
             let vgdb = vgdb.context("starting vgdb, which comes with valgrind")?;
             ensure!(vgdb.status.success(), "vgdb: {}", String::from_utf8_lossy(&vgdb.stderr));
 
