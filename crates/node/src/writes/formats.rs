@@ -19,8 +19,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
@@ -35,6 +37,9 @@ use bellwether_store::Store;
 const OLDEST: u32 = 3;
 /// The first format whose commands can have idempotency keys.
 const WITH_IDEMPOTENCY: u32 = 5;
+/// For this time after its start, a node expects the reports of silent members. It asks them again every second.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the oldest format that has all of these commands.
 pub fn format_of(commands: &[Command]) -> u32 {
@@ -102,13 +107,21 @@ pub struct Versions {
     others: Mutex<BTreeMap<MemberId, Version>>,
     /// The format with which this node has founded the cluster. 0 if it has not, or once the log has that format.
     founding_format: AtomicU32,
+    /// From then on, a silent member counts as old without a wait.
+    reports_due: Instant,
 }
 
 impl Versions {
     /// `newest_format`: the newest one that this node reads.
     pub fn new(newest_format: u32, silent_format: u32, founding_format: u32) -> Self {
         let own = Version { name: env!("CARGO_PKG_VERSION").to_owned(), format: newest_format };
-        Self { own, silent_format, others: Mutex::default(), founding_format: founding_format.into() }
+        Self {
+            own,
+            silent_format,
+            others: Mutex::default(),
+            founding_format: founding_format.into(),
+            reports_due: Instant::now() + REPORT_TIMEOUT,
+        }
     }
 
     /// Returns the version of another member. `None`: it has not reported its version since this
@@ -121,6 +134,36 @@ impl Versions {
         // A cluster with an older founder is upgraded like any other.
         self.founding_format.fetch_min(version.format, Ordering::Relaxed);
         self.others.lock().insert(member, version);
+    }
+
+    /// Returns when it is known whether all members can read these commands, or at the `deadline`.
+    ///
+    /// A new cluster can elect its leader before the members have exchanged their versions. A request in that moment
+    /// must not be refused as if they were old.
+    pub async fn wait_for_reports(
+        &self,
+        commands: &[Command],
+        store: &Store,
+        consensus: &Consensus,
+        deadline: Instant,
+    ) {
+        let needed = format_of(commands);
+        let deadline = deadline.min(self.reports_due);
+        while needed > self.silent_format
+            && Instant::now() < deadline
+            && needed > store.newest_format()
+            && self.has_silent_member(consensus)
+        {
+            sleep(REPORT_POLL_INTERVAL).await;
+        }
+    }
+
+    fn has_silent_member(&self, consensus: &Consensus) -> bool {
+        consensus
+            .view()
+            .members
+            .iter()
+            .any(|member| member.id != consensus.me() && self.of(member.id).is_none())
     }
 
     /// Refuses, on the leader, commands that some member could not read.

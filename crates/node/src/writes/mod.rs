@@ -114,6 +114,7 @@ impl Writes {
         let WriteOptions { ack, timeout, .. } = request.options;
         let deadline = Instant::now() + timeout;
 
+        self.versions.wait_for_reports(&request.commands, &self.store, &self.consensus, deadline).await;
         self.check_writable(&request).map_err(count_failure)?;
         let reply = self.queue.submit(request).map_err(count_failure)?;
 
