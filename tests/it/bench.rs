@@ -120,10 +120,11 @@ async fn outcomes_have_other_forms_and_failures_their_codes() {
     let refused = bench(&cluster, HTTP, "watch").await;
     assert_eq!(refused.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--etcd"), "{refused:?}");
-    // The remaining node cannot lead.
+    // The remaining node cannot lead. The leader dies last, or that node could be elected between the two kills.
     let leader = cluster.wait_leader().await;
     let left = (leader + 1) % cluster.len();
-    (0..cluster.len()).filter(|node| *node != left).for_each(|node| cluster.kill9(node));
+    cluster.kill9((leader + 2) % cluster.len());
+    cluster.kill9(leader);
     let leaderless = bench(&cluster, ETCD, "put").await;
     assert_eq!(leaderless.status.code(), Some(5), "{leaderless:?}");
     cluster.kill9(left);
