@@ -3,8 +3,8 @@
 //! [`Settings`] is what users write, in flags, environment variables or a file. [`WrittenSettings`] collects
 //! it from these sources. [`Settings::validate`] turns it into a [`Config`], whose values are all usable, or
 //! reports what to fix. The rest of the crate sees only [`Config`]. Messages name a setting in the form in which
-//! the user wrote it, and otherwise as a variable that works when it is pasted. `docs/reference/configuration.md` is generated from
-//! [`Settings`] (see `cli::docs`).
+//! the user wrote it, and otherwise as a variable that works when it is pasted. `docs/reference/configuration.md`
+//! is generated from [`Settings`] (see `cli::docs`).
 
 mod listen;
 mod memory;
@@ -78,7 +78,7 @@ pub struct Config {
     pub fixed_peers: BTreeMap<MemberName, String>,
     /// `JOIN`: true if the peers belong to a running cluster that this node must join.
     pub joins: bool,
-    /// `FOLLOW_STATEFUL_SET`: this node's place in its set. The server then fills in `peers` at each start.
+    /// `FOLLOW_STATEFUL_SET`: this node's place in its set. The server then fills in `peers` at each boot.
     pub pod: Option<Pod>,
     /// `AUTOPILOT`
     pub autopilot: bool,
@@ -94,7 +94,7 @@ pub struct Config {
     pub election: ElectionPolicy,
     /// `LEADER_PRIORITY`
     pub leader_priority: u32,
-    /// `LEADER_PLACEMENT`: true if this node hands over to a voter that is clearly nearer to a majority.
+    /// `LEADER_PLACEMENT`: true if this node transfers leadership to a voter with a much lower RTT to a majority.
     pub leader_placement: bool,
     /// `ACK`: the default acknowledgement, for requests that do not choose one.
     pub ack: Ack,
@@ -103,7 +103,7 @@ pub struct Config {
     /// `ELECTION_TIMEOUT_MS`: after this silence, a node considers its leader lost. It is also the longest
     /// random wait before a campaign after that.
     pub election_timeout: Duration,
-    /// True if `ELECTION_TIMEOUT_MS` is set. Otherwise the round trip between the members is added to it.
+    /// True if `ELECTION_TIMEOUT_MS` is set. Otherwise the RTT between the members is added to it.
     pub election_timeout_is_fixed: bool,
     pub early_election: bool,
     /// `REQUEST_TIMEOUT_MS`: the time that a request may wait, unless it chooses another one.
@@ -113,7 +113,7 @@ pub struct Config {
     /// `AUDIT_LOG_FILE`. `None`: there is no audit log.
     pub audit_log_file: Option<PathBuf>,
     /// `SERVING_THREADS`: the threads that serve clients, in addition to the thread for consensus. With 0,
-    /// one thread does everything. `None` lets the machine's processors decide.
+    /// one thread does everything. `None` derives the number from the CPU count.
     pub serving_threads: Option<usize>,
     /// `LOG_SEGMENT_BYTES`
     pub log_segment_bytes: u64,
@@ -124,7 +124,7 @@ pub struct Config {
     pub log_max_bytes: u64,
     /// `SNAPSHOT_EVERY_ENTRIES`: the number of entries after which the log may be purged.
     pub snapshot_every_entries: u64,
-    /// The sizes of caches and buffers. The settings do not choose them, but the memory of the container.
+    /// The sizes of caches and buffers. They follow from the container's memory limit, not from settings.
     pub memory: Memory,
     /// `READ_CACHE_BYTES`: memory for values that were read recently. `None`: as [`Memory`] says.
     pub read_cache_bytes: Option<u64>,
@@ -144,7 +144,7 @@ pub struct Config {
     pub quota_backend_bytes: u64,
     /// `HASH_CHECK_INTERVAL_MS`: the time between two comparisons of the nodes' states. Zero means never.
     pub hash_check_interval: Duration,
-    /// `SCRUB_INTERVAL_MS`: the pause between two passes over the table's file. Zero turns them off.
+    /// `SCRUB_INTERVAL_MS`: the interval between two scrubs of the database file. Zero turns them off.
     pub scrub_interval: Duration,
     /// `HISTORY_AGE_MS`, `HISTORY_REVISIONS`: the history that compaction keeps. Zero means no limit. Without
     /// an age, it depends on the size of the history. Without a number of revisions, [`Memory`] has it.
@@ -188,7 +188,7 @@ impl Config {
         format!("{scheme}://{host}:{port}")
     }
 
-    /// The address of this node, as far as its settings tell.
+    /// The address of this node, according to its settings.
     pub fn own_url(&self) -> String {
         let host = match self.listen.as_str() {
             "0.0.0.0" | "::" => "127.0.0.1".to_owned(),
@@ -210,7 +210,7 @@ impl From<&Config> for LogOptions {
 }
 
 impl From<&Config> for Timing {
-    /// The times for a node that has not been measured.
+    /// The timing of a node that has not measured any RTT yet.
     fn from(config: &Config) -> Self {
         let Config { heartbeat, election_timeout, election_timeout_is_fixed: is_fixed, .. } = *config;
         Self { heartbeat, election_timeout, is_fixed, round_trip: Duration::ZERO }.at(None)

@@ -34,7 +34,7 @@ const HEADER_BYTES: usize = 20;
 const MAGIC_BYTES: usize = 8;
 
 const LOG: &str = "log";
-const TABLE: &str = "state.redb";
+const DATABASE: &str = "state.redb";
 
 /// One kind of file.
 struct FileKind<'a> {
@@ -48,11 +48,11 @@ const IDENTITY: FileKind<'_> = FileKind { path: "identity", next: "identity.next
 const PEERS: FileKind<'_> = FileKind { path: "peers", next: "peers.next", magic: *b"BWPEERS\n" };
 const ADDRESSES: FileKind<'_> = FileKind { path: "addresses", next: "addresses.next", magic: *b"BWADDRS\n" };
 
-/// Whether this directory has the identity, the table or the log of a node.
+/// Whether this directory has the identity, the database or the log of a node.
 pub fn has_node(dir: &Path) -> bool {
     let mut log = dir.join(LOG).read_dir().into_iter().flatten().flatten();
     dir.join(IDENTITY.path).exists()
-        || dir.join(TABLE).exists()
+        || dir.join(DATABASE).exists()
         || log.any(|file| is_segment(&file.file_name().to_string_lossy()))
 }
 
@@ -60,10 +60,10 @@ fn is_segment(name: &str) -> bool {
     name.strip_suffix(".seg").is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
-/// The files that a node writes only after its identity. Without an identity, they are the remains of a node.
+/// The files that a node writes only after its identity. Without an identity, they are leftovers of an earlier node.
 pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let is_ours = |name: &String| {
-        [TABLE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..])
+        [DATABASE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..])
     };
     let mut found: Vec<String> = disk.list("")?.into_iter().filter(is_ours).collect();
     if disk.list(LOG)?.iter().any(|name| is_segment(name)) {
@@ -108,17 +108,17 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
     store(disk, &ADDRESSES, &Addresses { format: FORMAT, ..addresses.clone() })
 }
 
-/// Removes the log and the table. The caller must have proof that they hold no data (`membership/directory`).
-/// Files of others stay.
+/// Removes the log and the database. The caller must have proof that they hold no data (`membership/directory`).
+/// Unrelated files stay.
 pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
     let in_log = disk.list(LOG)?;
-    // The last one first, so that a crash leaves a log without gaps.
+    // Delete the last segment first, so that a crash leaves a log without gaps.
     for name in in_log.iter().rev().filter(|name| bellwether_wal::is_own_file(name)) {
         disk.remove(&format!("{LOG}/{name}"))?;
         disk.sync_dir(LOG)?;
     }
     for name in disk.list("")? {
-        if [TABLE, "state.redb.new", "state.index", "state.index.new"].contains(&&name[..]) {
+        if [DATABASE, "state.redb.new", "state.index", "state.index.new"].contains(&&name[..]) {
             disk.remove(&name)?;
         }
     }
@@ -143,21 +143,21 @@ pub fn forget_member(disk: &dyn Disk) -> io::Result<()> {
     disk.sync_dir("")
 }
 
-/// Moves the files of a member into the subdirectory `place`, and gives that this identity. The identity of the
-/// directory itself stays, so that the next start can finish what a crash has interrupted.
-pub fn move_into(disk: &dyn Disk, place: &str, identity: &Identity) -> io::Result<()> {
+/// Moves the files of a member into the subdirectory `subdir`, and stores `identity` there. The identity of the
+/// directory itself stays, so that the next boot can finish a move that a crash has interrupted.
+pub fn move_into(disk: &dyn Disk, subdir: &str, identity: &Identity) -> io::Result<()> {
     let files = member_files(disk)?;
 
-    // A disk makes directories only for a new file.
-    let placeholder = format!("{place}/{LOG}/new");
+    // `Disk` creates directories only along with a new file.
+    let placeholder = format!("{subdir}/{LOG}/new");
     disk.open(&placeholder, true).and_then(|_| disk.remove(&placeholder))?;
-    files.iter().try_for_each(|file| disk.rename(file, &format!("{place}/{file}")))?;
-    [&format!("{place}/{LOG}"), place, LOG, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
+    files.iter().try_for_each(|file| disk.rename(file, &format!("{subdir}/{file}")))?;
+    [&format!("{subdir}/{LOG}"), subdir, LOG, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
 
-    let path = format!("{place}/{}", IDENTITY.path);
-    let next = format!("{place}/{}", IDENTITY.next);
+    let path = format!("{subdir}/{}", IDENTITY.path);
+    let next = format!("{subdir}/{}", IDENTITY.next);
     store(disk, &FileKind { path: &path, next: &next, ..IDENTITY }, &with_format(identity))?;
-    disk.sync_dir(place)
+    disk.sync_dir(subdir)
 }
 
 /// The name of the node that has used this directory. `None` if there is none, or if its identity cannot be read.
@@ -179,7 +179,7 @@ fn load<M: Message + Default>(
     };
     let mut bytes = vec![0; file.len()? as usize];
     file.read_at(0, &mut bytes)?;
-    let message = M::decode(check(kind, &bytes)?).map_err(|error| damaged(kind, &error.to_string()))?;
+    let message = M::decode(check(kind, &bytes)?).map_err(|error| corruption_error(kind, &error.to_string()))?;
     refuse_newer(kind, format(&message))?;
     Ok(Some(message))
 }
@@ -187,22 +187,22 @@ fn load<M: Message + Default>(
 /// Checks the header and returns the bytes of the message behind it.
 fn check<'a>(kind: &FileKind<'_>, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
     let Some((header, body)) = bytes.split_at_checked(HEADER_BYTES) else {
-        return Err(damaged(kind, "it ends inside its header"));
+        return Err(corruption_error(kind, "it ends inside its header"));
     };
     if header[..MAGIC_BYTES] != kind.magic {
-        return Err(damaged(kind, "it does not begin with its magic number"));
+        return Err(corruption_error(kind, "it does not begin with its magic number"));
     }
-    refuse_newer(kind, number(header, MAGIC_BYTES))?;
-    if number(header, 12) as usize != body.len() {
-        return Err(damaged(kind, "its length is not the one recorded"));
+    refuse_newer(kind, read_u32(header, MAGIC_BYTES))?;
+    if read_u32(header, 12) as usize != body.len() {
+        return Err(corruption_error(kind, "its length is not the one recorded"));
     }
-    if number(header, 16) != checksum(&header[..16], body) {
-        return Err(damaged(kind, "its checksum does not match"));
+    if read_u32(header, 16) != checksum(&header[..16], body) {
+        return Err(corruption_error(kind, "its checksum does not match"));
     }
     Ok(body)
 }
 
-fn number(bytes: &[u8], at: usize) -> u32 {
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
@@ -247,7 +247,7 @@ fn refuse_newer(kind: &FileKind<'_>, format: u32) -> io::Result<()> {
     ))
 }
 
-fn damaged(kind: &FileKind<'_>, why: &str) -> io::Error {
+fn corruption_error(kind: &FileKind<'_>, why: &str) -> io::Error {
     bellwether_base::error::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
 }
 
@@ -370,7 +370,7 @@ mod tests {
                 "identity" => load_identity(&disk).map(drop),
                 _ => load_peers(&disk).map(drop),
             };
-            let error = error.expect_err("damage").to_string();
+            let error = error.expect_err("corruption").to_string();
             assert!(error.contains(&format!("DATA_DIR/{path}")) && error.contains(": "), "{error}");
         };
         for path in ["identity", "peers"] {
@@ -387,8 +387,8 @@ mod tests {
             }
             file.write_at(0, &bytes).expect("whole again");
         }
-        load_identity(&disk).expect("undamaged again");
-        load_peers(&disk).expect("undamaged again");
+        load_identity(&disk).expect("intact again");
+        load_peers(&disk).expect("intact again");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Hands the leadership to another voter: before a stop, because of an alarm, because another voter
+//! Transfers leadership to another voter: before a stop, because of an alarm, because another voter
 //! is placed better, or because an operator asks for it. Clients notice a short pause, and no write is lost.
 
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use bellwether_raft::Consensus;
 use bellwether_raft::election::{Advantage, Leadership};
 use bellwether_raft::view::MemberView;
 
-/// How long the hand-over waits for answers to the writes under way. This limit and the next ones are those of
-/// a LAN, and grow with the round trip.
-const DRAIN_WRITES: Duration = Duration::from_millis(1500);
-/// Time limits for all attempts to hand over together, and for one attempt.
-const HAND_OVER: Duration = Duration::from_secs(4);
-const ONE_HAND_OVER: Duration = Duration::from_millis(1200);
-/// The time in which the followers hear of a new leader, and get the answers to their last writes to the old one.
-const LAST_FORWARDS: Duration = Duration::from_millis(100);
-const POLL: Duration = Duration::from_millis(2);
+/// How long a transfer waits for in-flight writes to complete. This timeout and the next ones suit a LAN, and grow
+/// with the RTT.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The timeouts for all transfer attempts together, and for one attempt.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1200);
+/// The time in which the followers hear of a new leader, and get the responses to their last writes to the old one.
+const FORWARD_GRACE_PERIOD: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often a leader in alarm looks for a member that can take over.
-const GIVE_WAY: Duration = Duration::from_millis(500);
+const ALARM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Who wants another leader. An operator's choice stands, whereas the cluster may later find a better one.
+/// The initiator of a transfer. An operator's choice of leader stands, whereas the cluster may later revise its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mover {
     Operator,
@@ -40,41 +40,41 @@ pub struct LeaderTransfer {
 }
 
 impl LeaderTransfer {
-    /// Hands over the leadership of a node in alarm, as soon as another member can take over.
-    pub async fn give_way(self: Arc<Self>, health: Arc<Health>) {
-        let mut ticks = self.consensus.ticks(GIVE_WAY);
+    /// Transfers leadership away from a node in alarm, as soon as another member can take over.
+    pub async fn step_down_on_alarm(self: Arc<Self>, health: Arc<Health>) {
+        let mut ticks = self.consensus.ticks(ALARM_POLL_INTERVAL);
         loop {
             ticks.tick().await;
             if health.is_in_alarm() && !health.is_draining() {
-                self.give_up("because of the alarm").await;
+                self.step_down("because of the alarm").await;
             }
         }
     }
 
-    /// Carries out the moves that the election decides on.
-    pub async fn make_moves(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
+    /// Carries out the leader transfers that the election module plans.
+    pub async fn run_planned_transfers(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
         while let Some((to, advantage)) = moves.recv().await {
-            if let Err(error) = self.hand_to(to, &advantage.to_string(), Mover::Cluster).await {
+            if let Err(error) = self.catch_up_and_transfer(to, &advantage.to_string(), Mover::Cluster).await {
                 let view = self.consensus.view();
-                tracing::info!("cannot hand over to {}: {error}", view.name_of(to));
+                tracing::info!("cannot transfer leadership to {}: {error}", view.name_of(to));
             }
         }
     }
 
-    /// Waits for the writes under way, then hands over if this node is the leader. `why` completes
+    /// Waits for in-flight writes, then transfers leadership if this node is the leader. `why` completes
     /// the log message "Handing over to node-2 ...". Returns when this node is no longer the leader,
     /// or when no other member can take over.
-    pub async fn give_up(&self, why: &str) {
+    pub async fn step_down(&self, why: &str) {
         let timing = self.consensus.timing();
-        soon(Instant::now() + timing.allow(DRAIN_WRITES, 2), || self.writes.queue.unanswered() == 0).await;
-        let deadline = Instant::now() + timing.allow(HAND_OVER, 6);
+        soon(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0).await;
+        let deadline = Instant::now() + timing.allow(TRANSFER_TIMEOUT, 6);
         while self.leads() && Instant::now() < deadline {
             let Some(to) = self.consensus.successor() else {
                 if self.consensus.view().voters().count() <= 1 {
                     return;
                 }
                 // Followers that are alive catch up within a round trip.
-                tokio::time::sleep(POLL * 5).await;
+                tokio::time::sleep(POLL_INTERVAL * 5).await;
                 continue;
             };
             self.transfer(to, why, Mover::Cluster).await;
@@ -84,22 +84,22 @@ impl LeaderTransfer {
         }
     }
 
-    /// Hands the leadership to `to`, or to the best other voter. Returns the new leader.
+    /// Transfers leadership to `to`, or to the best other voter. Returns the new leader.
     pub async fn move_leader(
         &self,
         to: Option<MemberId>,
-        mover: Mover,
+        initiator: Mover,
         timeout: Duration,
     ) -> Result<MemberName> {
         if !self.leads() {
             return Err(not_leader(&self.consensus));
         }
         let deadline = Instant::now() + timeout;
-        let to = self.choose(to)?;
+        let to = self.choose_transferee(to)?;
         if to == self.consensus.me() {
-            self.consensus.transfer(to, mover == Mover::Operator).await;
+            self.consensus.transfer(to, initiator == Mover::Operator).await;
         } else {
-            self.hand_to(to, "as requested", mover).await?;
+            self.catch_up_and_transfer(to, "as requested", initiator).await?;
         }
         soon(deadline, || self.consensus.view().leader.is_some()).await;
         let view = self.consensus.view();
@@ -111,25 +111,25 @@ impl LeaderTransfer {
         Err(Error::Unknown { why })
     }
 
-    /// Like [`Self::give_up`], for a node that closes its connections next. The followers forward their writes to it
-    /// until they hear of its successor, and a write whose connection closes has an unknown outcome.
-    pub async fn give_up_for_good(&self, why: &str) {
+    /// Like [`Self::step_down`], for a node that closes its connections next. The followers forward their writes to it
+    /// until they hear of the new leader, and a write whose connection closes has an unknown outcome.
+    pub async fn step_down_for_shutdown(&self, why: &str) {
         let (me, timing) = (self.consensus.me(), self.consensus.timing());
         let has_led = self.consensus.view().leader == Some(me);
-        self.give_up(why).await;
+        self.step_down(why).await;
         if !has_led || self.leads() {
             return;
         }
 
-        let has_successor = || self.consensus.view().leader.is_some_and(|leader| leader != me);
-        if soon(Instant::now() + timing.prompt(), has_successor).await {
-            // The successor's first message is on its way to the others, too.
-            tokio::time::sleep(timing.allow(LAST_FORWARDS, 2)).await;
+        let has_new_leader = || self.consensus.view().leader.is_some_and(|leader| leader != me);
+        if soon(Instant::now() + timing.prompt(), has_new_leader).await {
+            // The new leader's first message is on its way to the others, too.
+            tokio::time::sleep(timing.allow(FORWARD_GRACE_PERIOD, 2)).await;
         }
     }
 
     /// Checks whether the member that the operator asks for can lead, or finds one that can.
-    fn choose(&self, asked: Option<MemberId>) -> Result<MemberId> {
+    fn choose_transferee(&self, asked: Option<MemberId>) -> Result<MemberId> {
         let me = self.consensus.me();
         if asked == Some(me) {
             return Ok(me);
@@ -138,26 +138,26 @@ impl LeaderTransfer {
             return Err(Error::Invalid(why.to_owned()));
         }
         let (view, lease) = (self.consensus.view(), self.consensus.timing().lease());
-        let stays =
+        let is_available =
             |member: &&MemberView| !member.draining && member.answered_within(lease) && member.id != me;
         let Some(asked) = asked else {
             // A voter that is far behind may still catch up while the writes pause.
-            let best = self.consensus.best_heir().or_else(|| view.voters().find(stays).map(|voter| voter.id));
-            return best.ok_or_else(|| not_now("no other voter"));
+            let best = self.consensus.best_heir().or_else(|| view.voters().find(is_available).map(|voter| voter.id));
+            return best.ok_or_else(|| transferee_unavailable("no other voter"));
         };
         let voter = view.voters().find(|voter| voter.id == asked);
         let voter = voter.ok_or_else(|| Error::Invalid("only a voter can lead".to_owned()))?;
-        if stays(&voter) { Ok(asked) } else { Err(not_now(voter.name.as_str())) }
+        if is_available(&voter) { Ok(asked) } else { Err(transferee_unavailable(voter.name.as_str())) }
     }
 
-    /// Hands the leadership to `to`. First `to` must answer: a frozen node would take the
+    /// Transfers leadership to `to`. First `to` must respond: a frozen node would take the
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
-    async fn hand_to(&self, to: MemberId, why: &str, mover: Mover) -> Result<()> {
+    async fn catch_up_and_transfer(&self, to: MemberId, why: &str, initiator: Mover) -> Result<()> {
         let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
         let has_everything = || self.consensus.is_caught_up(to);
-        let missing = || not_now("that voter");
+        let missing = || transferee_unavailable("that voter");
         if !soon(asked + prompt, answers).await {
             return Err(missing());
         }
@@ -166,7 +166,7 @@ impl LeaderTransfer {
         if !soon(Instant::now() + prompt, has_everything).await {
             return Err(missing());
         }
-        self.transfer(to, why, mover).await;
+        self.transfer(to, why, initiator).await;
         Ok(())
     }
 
@@ -174,16 +174,16 @@ impl LeaderTransfer {
         self.consensus.leadership() == Leadership::Confirmed
     }
 
-    async fn transfer(&self, to: MemberId, why: &str, mover: Mover) {
+    async fn transfer(&self, to: MemberId, why: &str, initiator: Mover) {
         let view = self.consensus.view();
         let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
-        self.consensus.transfer(to, mover == Mover::Operator).await;
-        soon(Instant::now() + self.consensus.timing().allow(ONE_HAND_OVER, 3), || !self.leads()).await;
+        self.consensus.transfer(to, initiator == Mover::Operator).await;
+        soon(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads()).await;
     }
 }
 
-fn not_now(who: &str) -> Error {
+fn transferee_unavailable(who: &str) -> Error {
     Error::NotReady {
         why: format!("{who} does not answer in time, or is stopping; the leader does not change"),
     }
@@ -195,7 +195,7 @@ pub async fn soon(deadline: Instant, holds: impl Fn() -> bool) -> bool {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     true
 }

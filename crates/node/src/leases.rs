@@ -1,4 +1,4 @@
-//! The time of leases: which clock they follow, who ends them, and how much time is left.
+//! Lease expiry: the clock that leases follow, the leader's part in expiring them, and their remaining TTL.
 //!
 //! A client that holds a lock attaches the lock's key to a lease, and renews the lease as long as
 //! the client runs. If the client dies, the lease ends and its keys are deleted. All replicas must
@@ -10,7 +10,7 @@
 //! 2. A keep-alive is a replicated command, too. So a new leader knows every renewal that was
 //!    answered.
 //! 3. Only the leader proposes to end leases: those whose deadline and a grace period have passed
-//!    on its clock ([`Leases::look_after`]). Apply checks the deadline again, so a renewal that came first
+//!    on its clock ([`Leases::run`]). Apply checks the deadline again, so a renewal that came first
 //!    wins.
 //! 4. If there are leases but no writes, the leader writes the time alone to the log at intervals.
 //!    The next leader continues from that time.
@@ -31,55 +31,55 @@ use tokio::time::Instant;
 use crate::health::Health;
 use crate::lease_clock::LeaseClock;
 use crate::requests::{Outcome, Requests, Subject};
-use crate::writes::{Retiring, Writes};
+use crate::writes::{UnusedLeases, Writes};
 use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
 use bellwether_raft::Consensus;
 use bellwether_store::{Reply, Store};
 
-/// How often a leader looks at its clock and for leases that are over. A lease ends late by this
+/// How often a leader reads its clock and checks for expired leases. A lease expires late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no
 /// time.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this time without a write, the leader writes the clock alone to the log. A change of
 /// leader can prolong a lease by this much.
-const TICK_EVERY_MS: u64 = 2_000;
+const TICK_INTERVAL_MS: u64 = 2_000;
 /// Unused leases are ended this often, so that many heartbeats share the two entries that it takes.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Leases that one command ends at most, so that no log entry takes long to apply.
 const MAX_EXPIRED_AT_ONCE: usize = 256;
-/// Timeout of one command of the leader. The next look shows whether the command was applied.
+/// Timeout of one command of the leader. The next poll shows whether the command was applied.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command that the leases need from the leader now.
 #[derive(Debug, PartialEq)]
-enum Duty {
+enum LeaseAction {
     None,
     Tick,
     Expire(LeaseExpire),
 }
 
-impl Duty {
+impl LeaseAction {
     /// `first`: the leases with the earliest deadlines. `written_ms`: the time on the lease clock
     /// at the last applied entry.
     fn of(first: &[(i64, u64)], clock_ms: u64, written_ms: u64, grace_ms: u64) -> Self {
         let until_ms = clock_ms.saturating_sub(grace_ms);
-        let over = first.iter().filter(|(_, deadline_ms)| *deadline_ms <= until_ms);
-        let ids: Vec<i64> = over.map(|(id, _)| *id).collect();
+        let expired = first.iter().filter(|(_, deadline_ms)| *deadline_ms <= until_ms);
+        let ids: Vec<i64> = expired.map(|(id, _)| *id).collect();
         match first.is_empty() {
-            true => Duty::None,
-            false if !ids.is_empty() => Duty::Expire(LeaseExpire { ids, until_ms }),
-            false if clock_ms.saturating_sub(written_ms) >= TICK_EVERY_MS => Duty::Tick,
-            false => Duty::None,
+            true => LeaseAction::None,
+            false if !ids.is_empty() => LeaseAction::Expire(LeaseExpire { ids, until_ms }),
+            false if clock_ms.saturating_sub(written_ms) >= TICK_INTERVAL_MS => LeaseAction::Tick,
+            false => LeaseAction::None,
         }
     }
 
     fn command(self) -> Option<Op> {
         match self {
-            Duty::None => None,
-            Duty::Tick => Some(Op::LeaseTick(LeaseTick {})),
-            Duty::Expire(expire) => Some(Op::LeaseExpire(expire)),
+            LeaseAction::None => None,
+            LeaseAction::Tick => Some(Op::LeaseTick(LeaseTick {})),
+            LeaseAction::Expire(expire) => Some(Op::LeaseExpire(expire)),
         }
     }
 }
@@ -95,18 +95,18 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub async fn look_after(self) {
-        let (mut ticks, mut swept_at) = (self.consensus.ticks(LOOK), Instant::now());
+    pub async fn run(self) {
+        let (mut ticks, mut swept_at) = (self.consensus.ticks(POLL_INTERVAL), Instant::now());
         loop {
             ticks.tick().await;
             let mut has_unused = swept_at.elapsed() >= SWEEP_INTERVAL;
             if has_unused {
                 swept_at = Instant::now();
             }
-            // Leases that are over come first, because somebody may wait for their keys to go.
+            // Expired leases come first, because a client may be waiting for their keys to be deleted.
             loop {
-                while self.do_duty().await {}
-                has_unused = has_unused && self.end_unused().await;
+                while self.propose_next_action().await {}
+                has_unused = has_unused && self.expire_unused().await;
                 if !has_unused {
                     break;
                 }
@@ -114,16 +114,16 @@ impl Leases {
         }
     }
 
-    /// The lease clock, if this node must look after the leases now.
+    /// The lease clock, if this node is responsible for expiring leases now.
     fn clock_if_responsible(&self) -> Option<u64> {
-        let (leads, clock_ms) = self.clock.look();
+        let (leads, clock_ms) = self.clock.advance();
         let is_able = !self.health.is_draining() && !self.health.is_in_alarm() && self.health.is_open();
         (leads && is_able).then_some(clock_ms)
     }
 
-    /// Ends implicit leases that have lost their keys, in the steps of [`Retiring`]. That deletes nothing, so it is not
-    /// in the audit log. Returns true if there may be more.
-    async fn end_unused(&self) -> bool {
+    /// Ends implicit leases that have lost their keys, in the steps of [`UnusedLeases`]. That deletes nothing, so
+    /// it is not in the audit log. Returns true if there may be more.
+    async fn expire_unused(&self) -> bool {
         let mut ids = self.store.unused_leases(MAX_EXPIRED_AT_ONCE);
         if ids.is_empty() || self.clock_if_responsible().is_none() {
             return false;
@@ -131,32 +131,32 @@ impl Leases {
         let (is_full, timeout) =
             (ids.len() == MAX_EXPIRED_AT_ONCE, self.consensus.timing().allow(WRITE_TIMEOUT, 2));
 
-        self.writes.retiring.mark(self.consensus.term(), &ids);
+        self.writes.unused_leases.mark(self.consensus.term(), &ids);
         if self.writes.submit_as_leader(Op::LeaseTick(LeaseTick {}), timeout).await.is_err() {
             return false;
         }
         ids.retain(|id| self.store.lease_keys(*id, None, 1).is_empty());
-        self.writes.retiring.confirm(&ids);
-        self.writes.submit_as_leader(Retiring::command(ids), timeout).await.is_ok() && is_full
+        self.writes.unused_leases.confirm(&ids);
+        self.writes.submit_as_leader(UnusedLeases::command(ids), timeout).await.is_ok() && is_full
     }
 
     /// Returns true if there may be more to do at once.
-    async fn do_duty(&self) -> bool {
+    async fn propose_next_action(&self) -> bool {
         let Some(clock_ms) = self.clock_if_responsible() else { return false };
         let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
         let written_ms = self.store.lease_clock_ms();
-        // The answer to a keep-alive can be on its way for that long without the election of another leader.
+        // The response to a keep-alive can be in flight for that long without the election of another leader.
         let grace = self.consensus.timing().lease();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let duty = Duty::of(&first, clock_ms, written_ms, grace_ms);
-        let full = matches!(&duty, Duty::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
-        let Some(op) = duty.command() else { return false };
+        let action = LeaseAction::of(&first, clock_ms, written_ms, grace_ms);
+        let full = matches!(&action, LeaseAction::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
+        let Some(op) = action.command() else { return false };
         let (began, timeout) = (Instant::now(), self.consensus.timing().allow(WRITE_TIMEOUT, 2));
         let written = self.writes.submit_as_leader(op.clone(), timeout).await;
         if let Op::LeaseExpire(expire) = op {
             self.note_expiry(expire, began, &written);
         }
-        // If the write fails, the next look finds the same work.
+        // If the write fails, the next poll finds the same work.
         written.is_ok() && full
     }
 
@@ -180,28 +180,28 @@ mod tests {
 
     const GRACE_MS: u64 = 1_000;
 
-    fn duty(first: &[(i64, u64)], clock_ms: u64) -> Duty {
-        Duty::of(first, clock_ms, 4_000, GRACE_MS)
+    fn action(first: &[(i64, u64)], clock_ms: u64) -> LeaseAction {
+        LeaseAction::of(first, clock_ms, 4_000, GRACE_MS)
     }
 
     #[test]
     fn without_leases_nothing_is_written() {
-        assert_eq!(duty(&[], 1_000_000), Duty::None);
+        assert_eq!(action(&[], 1_000_000), LeaseAction::None);
     }
 
     #[test]
     fn a_lease_ends_after_its_deadline_and_the_grace() {
         let leases = [(7, 4_000), (8, 5_000), (9, 5_001)];
-        assert_eq!(duty(&leases, 4_999), Duty::None);
-        let expire = |ids, until_ms| Duty::Expire(LeaseExpire { ids, until_ms });
-        assert_eq!(duty(&leases, 5_000), expire(vec![7], 4_000));
-        assert_eq!(duty(&leases, 6_000), expire(vec![7, 8], 5_000));
+        assert_eq!(action(&leases, 4_999), LeaseAction::None);
+        let expire = |ids, until_ms| LeaseAction::Expire(LeaseExpire { ids, until_ms });
+        assert_eq!(action(&leases, 5_000), expire(vec![7], 4_000));
+        assert_eq!(action(&leases, 6_000), expire(vec![7, 8], 5_000));
     }
 
     #[test]
-    fn the_clock_is_written_down_when_nothing_else_is() {
+    fn the_clock_is_replicated_when_there_are_no_writes() {
         let leases = [(7, 100_000)];
-        assert_eq!(duty(&leases, 4_000 + TICK_EVERY_MS - 1), Duty::None);
-        assert_eq!(duty(&leases, 4_000 + TICK_EVERY_MS), Duty::Tick);
+        assert_eq!(action(&leases, 4_000 + TICK_INTERVAL_MS - 1), LeaseAction::None);
+        assert_eq!(action(&leases, 4_000 + TICK_INTERVAL_MS), LeaseAction::Tick);
     }
 }

@@ -4,23 +4,24 @@
 //! permissions and passes each operation to a service. For example, [`Session::put`] hands a command to `writes`, which
 //! batches it with others, proposes the batch as one log entry, and returns the store's reply once that is applied.
 //!
-//! - [`config`]: the settings, checked once at the start;
+//! - [`config`]: the settings, validated once at boot;
 //! - [`session`]: the operations of clients, with authentication, locks and elections;
 //! - `writes`, `reads`: the paths of a write and of a read through the cluster;
 //! - `watch`, `leases`: work that goes on after its request was answered;
-//! - `membership`, `data_dir`: founding a cluster, joining one, changing its members, and the files that record this;
+//! - `membership`, `data_dir`: bootstrapping a cluster, joining one, changing its members, and the files that
+//!   record this;
 //! - `peers`: the service that other members call, and `relay`: requests of clients for another member;
 //! - `health`: the reasons for which this node refuses requests, and `vitals`: the measurements for a diagnosis;
 //! - `leader_transfer`: the change to another leader, before a stop or on request;
-//! - `maintenance`: disk space, compaction, and the search for damage;
+//! - `maintenance`: disk space, compaction, and corruption detection;
 //! - `requests`: the busiest clients, the slow-request log and the audit log;
-//! - `event_log`: the lines that tell people what the node does.
+//! - `event_log`: the log lines about elections, members and writes.
 //!
-//! [`Node::open`] reads the directory. [`Node::run`] finds or founds the cluster, starts consensus, and returns only
-//! when the node must end. A node that finds its table damaged starts again in the same process, and
-//! [`Node::open_or_repair`] gets a new table. Before a stop, [`Node::drain`] hands over the leadership. `lifecycle` builds the services
-//! and gives each only what it uses. A node depends only on its configuration and its `World`, and has no
-//! process-wide state.
+//! [`Node::open`] reads the directory. [`Node::run`] finds or bootstraps the cluster, starts consensus, and returns
+//! only when the node must end. A node that finds its database corrupt restarts in the same process, and
+//! [`Node::open_or_repair`] gets a new database. Before a stop, [`Node::drain`] transfers leadership. `lifecycle`
+//! builds the services and gives each only what it uses. A node depends only on its configuration and its `World`,
+//! and has no process-wide state.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 pub mod config;
@@ -115,7 +116,7 @@ struct Shared {
     health: Arc<Health>,
     reads: Arc<Reads>,
     watching: watch::Hub,
-    /// Wakes those who wait for a lock or an election. They are no watches of clients, and do not count as such.
+    /// Wakes the contenders for locks and elections. These are not client watches, and do not count as such.
     contenders: watch::Hub,
     leaderless: Arc<Leaderless>,
     vitals: Arc<Vitals>,
@@ -130,7 +131,7 @@ struct Shared {
     /// Empty until this node is a member of a cluster.
     running: Arc<OnceLock<Arc<Running>>>,
     started: Instant,
-    /// The last run stopped cleanly, so the table has everything that clients have seen.
+    /// The last boot ended in a clean shutdown, so the database has everything that clients have seen.
     had_clean_shutdown: bool,
     /// Faults of the network between this node and others.
     faults: Faults,

@@ -1,4 +1,4 @@
-//! The life of a node: opened, run, drained, stopped.
+//! The lifecycle of a node: open, run, drain and stop.
 
 pub(crate) mod scaling;
 mod services;
@@ -48,11 +48,11 @@ use bellwether_raft::network::faults::Faults;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
-/// The time in which the streams of events look at a node twice.
-const LAST_EVENT: std::time::Duration = std::time::Duration::from_millis(250);
+/// Long enough for the event streams to poll a node twice, and so to deliver its last event.
+const LAST_EVENT_DELAY: Duration = Duration::from_millis(250);
 
-/// How often it is looked whether something has ended this node.
-const FAILURE_CHECK: Duration = Duration::from_millis(200);
+/// How often the node checks whether one of its parts has reported a fatal failure.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A node that has failed to create a file may have deleted one or two since then.
 const FEW_INODES: u64 = 4;
@@ -67,7 +67,7 @@ impl Tasks {
     }
 }
 
-/// Makes the first writes to a usable directory, and counts this start.
+/// Makes the first writes to a usable directory, and counts this boot.
 fn start_storage(
     mut directory: Directory,
     config: &Config,
@@ -81,7 +81,7 @@ fn start_storage(
         identity.first_format = config.newest_format;
     }
     if matches!(state, State::Empty) {
-        // A log or a table without an identity would be refused.
+        // The identity comes first, because a log or a database without an identity would be refused.
         identity.save(disk.as_ref())?;
     }
 
@@ -89,7 +89,7 @@ fn start_storage(
     let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
     let store = Store::start(table, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
 
-    // A killed process may have renamed the table without a sync.
+    // A killed process may have renamed the database without a sync.
     disk.sync_dir("")?;
     identity.table_index = Some(table_index(&store));
     if let Some(restore) = identity.restore.filter(|it| it.revision == 0 && identity.founders().is_some()) {
@@ -103,7 +103,7 @@ fn table_index(store: &Store) -> LogIndex {
     store.durable().last.map_or(0, |last| last.index)
 }
 
-/// An error of the disk, and what to do about it.
+/// Formats a disk error together with advice on how to fix it.
 fn with_advice(error: &io::Error, disk: &dyn Disk) -> String {
     match error.kind() {
         // The kernel has one error for both shortages.
@@ -191,8 +191,9 @@ impl Node {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Like [`Node::open`], away from this thread. A member that has left its cluster is set aside first, and if only the table is damaged, another member's replaces it first.
-    /// The future is boxed for the same reason as that of [`Node::run`].
+    /// Like [`Node::open`], but on a worker thread. If the member has left its cluster, its files are set aside
+    /// first. If only the database is corrupt, it is first replaced with a snapshot from another member. The future
+    /// is boxed for the same reason as that of [`Node::run`].
     pub fn open_or_repair(
         config: Config,
         world: World,
@@ -228,10 +229,10 @@ impl Node {
     pub fn run(&self) -> BoxFuture<'_, Exit> {
         Box::pin(async {
             let mut tasks = Tasks::default();
-            tasks.spawn(self.shared.requests.clone().keep_reporting());
-            tasks.spawn(self.shared.requests.clone().keep_writing());
+            tasks.spawn(self.shared.requests.clone().run_slow_log());
+            tasks.spawn(self.shared.requests.clone().run_audit_log());
             let Shared { config, world, store, directory, .. } = &*self.shared;
-            tasks.spawn(scrub::keep_scrubbing(store.clone(), world.workers.clone(), config.scrub_interval));
+            tasks.spawn(scrub::run(store.clone(), world.workers.clone(), config.scrub_interval));
             let as_member = async {
                 match self.join_cluster(&mut tasks).await {
                     Ok(running) => self.watch(&running.consensus).await,
@@ -244,11 +245,11 @@ impl Node {
             };
 
             let has_cluster = self.shared.local.identity.lock().begun().is_some();
-            let gave_up_founding = matches!(exit, Exit::StartAfresh) && !has_cluster;
+            let abandoned_bootstrap = matches!(exit, Exit::StartAfresh) && !has_cluster;
             let exit = self.exit_for_storage().unwrap_or(exit);
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
-                self.tell_of_lab_fault(why).await;
+                self.report_lab_fault(why).await;
             }
             tasks.0.shutdown().await;
             self.stop().await;
@@ -256,8 +257,9 @@ impl Node {
                 running.registration.withdraw_if_refused().await;
             }
             match exit {
-                // They have no data. The next start must not read them while this node's workers close them.
-                Exit::StartAfresh if gave_up_founding => {
+                // The log and the database hold no data. The next boot must not read them while this node's workers
+                // close them.
+                Exit::StartAfresh if abandoned_bootstrap => {
                     forget_log_and_store(world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
                 }
                 exit => exit,
@@ -265,37 +267,37 @@ impl Node {
         })
     }
 
-    /// If a fault of the laboratory has ended this node, the page gets the cause as a last event.
-    async fn tell_of_lab_fault(&self, why: &str) {
+    /// If a lab fault has stopped this node, the web console gets the cause as a last event.
+    async fn report_lab_fault(&self, why: &str) {
         let Some(running) = self.shared.running.get().filter(|_| self.shared.disk_faults.struck() > 0) else {
             return;
         };
         running.consensus.events().note(EventKind::Line(format!("Disk failure! {why}")));
-        tokio::time::sleep(LAST_EVENT).await;
+        tokio::time::sleep(LAST_EVENT_DELAY).await;
     }
 
-    /// The end that the storage calls for, if any. Consensus reports a failure of the storage in its own terms, and
-    /// each cause here makes those after it fail, too.
+    /// The exit that a storage failure requires, if any. Consensus reports a failure of the storage in its own
+    /// terms, and each cause here makes those after it fail, too.
     fn exit_for_storage(&self) -> Option<Exit> {
         let Shared { directory, log, store, world, .. } = &*self.shared;
         let failed = |error: io::Error| {
             Exit::Failed(format!("this node stopped: {}", with_advice(&error, world.disk.as_ref())))
         };
-        // A write may fail because the directory is gone, before the next look has noticed that.
-        let loss = directory.look().cloned().map(Exit::Failed);
+        // A write may fail because the directory is gone, before the next check has noticed that.
+        let loss = directory.check().cloned().map(Exit::Failed);
         let damage =
             || store.damage_found().filter(|_| !is_planted(Bug::DamageIgnored)).map(|_| Exit::StartAfresh);
         loss.or_else(|| log.failure().map(failed)).or_else(damage).or_else(|| store.failure().map(failed))
     }
 
-    /// Whether this node was the only voter, and its directory was taken away or overwritten while it ran. Another
-    /// start would then found an empty cluster, or serve older data.
+    /// Whether this node was the only voter, and its directory was taken away or overwritten while it ran. A
+    /// restart would then bootstrap an empty cluster, or serve older data.
     pub fn has_lost_the_only_directory(&self) -> bool {
         let is_alone = self.shared.running.get().is_some_and(|running| running.consensus.view().alone);
         is_alone && self.shared.directory.loss().is_some()
     }
 
-    /// Returns when this node has found damage in its table. The caller should then drain it, stop it,
+    /// Returns when this node has found corruption in its database. The caller should then drain it, stop it,
     /// [close](Node::close) it and open the directory again.
     pub async fn until_damaged(&self) {
         let why = self.shared.store.until_damaged().await;
@@ -303,7 +305,7 @@ impl Node {
             // `run` ends this node for good.
             return std::future::pending().await;
         }
-        tracing::error!("{why}. This node stops serving, and starts again to check and repair its table");
+        tracing::error!("{why}. This node stops serving, and restarts to check and repair its database");
     }
 
     /// Ends the use of the directory by a node that has stopped, so that another one can open it in this process.
@@ -320,7 +322,7 @@ impl Node {
         self.shared.watching.end(Ended::Stopping);
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.set_condition(Condition::Stopping, true);
-        running.leader_transfer.give_up_for_good("before the stop").await;
+        running.leader_transfer.step_down_for_shutdown("before the stop").await;
     }
 
     /// The time for which the disk has left a write of this node unfinished.
@@ -339,8 +341,8 @@ impl Node {
         self.shared.leaderless.begins().await;
     }
 
-    /// Stops consensus after [`Node::drain`]; what is applied goes to disk, and what makes the
-    /// next start short.
+    /// Stops consensus after [`Node::drain`]. The applied state goes to disk, with a checkpoint that speeds up the
+    /// next boot.
     pub async fn stop(&self) {
         self.stop_consensus().await;
         self.shared.requests.close().await;
@@ -348,8 +350,8 @@ impl Node {
 
     async fn stop_consensus(&self) {
         let Some(running) = self.shared.running.get() else { return };
-        // A look comes first, because nothing may be written into a directory that has just been replaced.
-        let is_lost = self.shared.directory.look().is_some();
+        // The directory check comes first, because nothing may be written into a directory that has just been replaced.
+        let is_lost = self.shared.directory.check().is_some();
         running.consensus.shutdown().await;
         if is_lost || self.shared.store.damage_found().is_some() {
             return;
@@ -365,14 +367,14 @@ impl Node {
         if self.shared.health.is_draining()
             && let Err(error) = self.shared.local.change_identity(|identity| {
                 identity.table_index = Some(table_index(store));
-                // An alarm of the last moment may not have reached its worker.
+                // An alarm that was raised just now may not have been saved by its worker yet.
                 identity.alarm = self.shared.health.alarm();
             })
         {
-            tracing::warn!(%error, "cannot record how far the table has come");
+            tracing::warn!(%error, "cannot record the database's last log index");
         }
-        // A draining node has already closed its port. A run that never recovered has less than an earlier one may
-        // have shown.
+        // A draining node has already closed its port. A boot that never finished recovery may lack data that an
+        // earlier boot has served.
         if self.shared.health.is_draining()
             && self.shared.reads.has_recovered()
             && store.durable().last == store.applied().last
@@ -388,14 +390,14 @@ impl Node {
             why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
             exit = self.shared.guard.watch(consensus) => exit,
             exit = self.shared.bootstrap.until_abandoned(consensus) => exit,
-            why = failure_of(&self.shared.health, consensus) => Exit::Failed(why),
+            why = wait_for_failure(&self.shared.health, consensus) => Exit::Failed(why),
         }
     }
 }
 
 /// Returns with the reason once some part of the node has reported a failure.
-async fn failure_of(health: &Health, consensus: &Consensus) -> String {
-    let mut ticks = consensus.ticks(FAILURE_CHECK);
+async fn wait_for_failure(health: &Health, consensus: &Consensus) -> String {
+    let mut ticks = consensus.ticks(FAILURE_POLL_INTERVAL);
     loop {
         ticks.tick().await;
         if let Some(why) = health.failure() {

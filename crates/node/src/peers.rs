@@ -38,7 +38,7 @@ use bellwether_raft::network::{MAX_MESSAGE_BYTES, RefusalKind, refusal};
 use bellwether_raft::types::vote_from_pb;
 use bellwether_raft::view::MemberView;
 
-/// For the first message of a stream: who opens one has something to say.
+/// The timeout for the first message of a stream. A peer opens a stream only when it has a message to send.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The refusal of a node that has started on an empty directory.
@@ -46,7 +46,7 @@ pub const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
 /// A part of the refusal of a certificate that is for another member.
 pub(crate) const CERTIFICATE_MUST_NAME: &str = "must name it";
 /// A part of the refusal of a message for another member.
-pub(crate) const LEADS_ELSEWHERE: &str = "leads to another member";
+pub(crate) const WRONG_MEMBER: &str = "leads to another member";
 
 /// The refusal of a member that is fenced, or has not started its engine yet.
 const NOT_IN_CONSENSUS: &str = "this node takes no part in consensus now";
@@ -77,18 +77,18 @@ pub struct PeerService {
 
 type Reply<T> = Result<Response<T>, Status>;
 
-/// A message that was let in.
+/// A message that was admitted.
 struct Admitted {
     running: Arc<Running>,
     from: MemberId,
-    /// What spoils messages between here and the sender, if anything can.
+    /// The link that injects faults between this node and the sender, if faults are enabled.
     link: Option<Arc<Link>>,
     /// The last entry that the sender has reported as applied.
     applied: Arc<AtomicU64>,
 }
 
 impl Admitted {
-    /// Answers one message, both subject to the link.
+    /// Responds to one message. The link's faults apply to both the request and the response.
     async fn send_reply<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
         let Some(link) = &self.link else { return answering.await.map(Response::new) };
         link.receive.carry(Lane::Control).await;
@@ -97,8 +97,8 @@ impl Admitted {
         answer.map(Response::new)
     }
 
-    /// Answers a transfer, which fails when the link is cut: one that just stood still would be
-    /// waited for, and nothing else sent, long after the link is whole again.
+    /// Responds to a transfer, which fails when the link is cut. If it merely stalled, the sender would wait for
+    /// it, and send nothing else, long after the link is healed.
     async fn send_transfer_reply<T>(&self, answering: impl Future<Output = Result<T, Status>>) -> Reply<T> {
         let Some(link) = &self.link else { return answering.await.map(Response::new) };
         let answer = link.carry_transfer(answering).await;
@@ -123,13 +123,13 @@ impl Sender {
 
     /// Checks the certificate of a member. An operator adds a member by its URL. Until the member starts, its
     /// name is made from this URL, and a node that was down at that time still has this name.
-    fn may_speak_as(&self, member: &MemberView, members: &[MemberView]) -> Result<(), Status> {
-        if member.has_started() { self.may_speak_for(&member.name, &member.url, members) } else { Ok(()) }
+    fn check_member_certificate(&self, member: &MemberView, members: &[MemberView]) -> Result<(), Status> {
+        if member.has_started() { self.check_certificate(&member.name, &member.url, members) } else { Ok(()) }
     }
 
     /// A member's certificate is for that member alone: for its name, or for its host, if it names no other
     /// member. Certificates for etcd often have only the host, and members on one host may share them.
-    fn may_speak_for(&self, name: &MemberName, url: &str, members: &[MemberView]) -> Result<(), Status> {
+    fn check_certificate(&self, name: &MemberName, url: &str, members: &[MemberView]) -> Result<(), Status> {
         let Some(certificate) = &self.certificate else { return Ok(()) };
         let names_another = || members.iter().any(|member| certificate.names(member.name.as_str()));
         if certificate.names(name.as_str()) || (certificate.is_for_host(host_of(url)) && !names_another()) {
@@ -155,7 +155,7 @@ impl PeerService {
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Lets a message in, if its run is no copy, and once its sender has written down that this node has started.
+    /// Admits a message if its sender is not a clone, and only after the sender has recorded this node's boot.
     async fn admit(&self, sender: &Sender, header: Option<&pb::Header>) -> Result<Admitted, Status> {
         let (mut admitted, boot) = self.identify(sender, header)?;
         let url = boot.url.clone();
@@ -165,22 +165,23 @@ impl PeerService {
 
         let place = SenderPlace { url, ip: sender.ip };
         let (registration, from) = (admitted.running.registration.clone(), admitted.from);
-        // Over a long way this may outlast the sender's patience. It goes on, for the sender's next attempt.
+        // With a high RTT, this may outlast the sender's timeout. The task continues, so that the sender's retry
+        // benefits.
         let registering =
             tokio::spawn(async move { registration.register_before_answering(from, &place).await });
         registering.await.map_err(|error| Status::unavailable(error.to_string()))??;
         Ok(admitted)
     }
 
-    /// Checks that a message comes from this cluster, and is meant for this member. Also returns the sender's run,
-    /// which is not judged yet.
+    /// Checks that a message comes from this cluster, and is meant for this member. Also returns the sender's boot,
+    /// which is not checked yet.
     fn identify(
         &self,
         sender: &Sender,
         header: Option<&pb::Header>,
     ) -> Result<(Admitted, BootRecord), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
-        self.note_if_stranger(sender, header, false);
+        self.note_if_unknown_sender(sender, header, false);
         let Some(running) = self.running.get() else {
             let is_member = self.local.identity.lock().begun().is_some();
             return Err(refusal(
@@ -200,7 +201,7 @@ impl PeerService {
         if to != me {
             // This node is not at fault if the sender's address for another member leads here.
             if let Some(meant) = consensus.view().member(to).filter(|meant| meant.name != *name) {
-                let why = format!("the address of {} {LEADS_ELSEWHERE}, {name}", meant.name);
+                let why = format!("the address of {} {WRONG_MEMBER}, {name}", meant.name);
                 return Err(refusal(RefusalKind::WrongAddress, why));
             }
             let why = format!(
@@ -211,7 +212,7 @@ impl PeerService {
         let from = MemberId(header.from);
         let view = consensus.view();
         if let Some(member) = view.member(from) {
-            sender.may_speak_as(member, &view.members)?;
+            sender.check_member_certificate(member, &view.members)?;
         }
         let link = consensus.peer(from).and_then(|peer| peer.link().cloned());
         Ok((
@@ -221,7 +222,7 @@ impl PeerService {
     }
 
     /// A call from another cluster, or from a member that this node does not know, is evidence for the guard.
-    fn note_if_stranger(&self, sender: &Sender, header: &pb::Header, is_in_its_settings: bool) {
+    fn note_if_unknown_sender(&self, sender: &Sender, header: &pb::Header, is_in_its_settings: bool) {
         let consensus = self.running.get().map(|running| &running.consensus);
         let is_member = consensus.is_some_and(|it| {
             it.options().cluster.0 == header.cluster && it.peer(MemberId(header.from)).is_some()
@@ -242,26 +243,26 @@ pub async fn watch_refusals(
     registration: Arc<Registration>,
     mut refusals: mpsc::UnboundedReceiver<PeerRefusal>,
 ) {
-    let mut said = None;
+    let mut last_logged = None;
     while let Some(refusal) = refusals.recv().await {
         match refusal.kind {
             RefusalKind::CopiedDirectory | RefusalKind::TooOld => {
                 registration.note_refusal(refusal.peer, refusal.kind, &refusal.why)
             }
-            // It has just started, or is stopping: no news for anybody.
+            // The peer has just started or is stopping, which is not worth a warning.
             RefusalKind::NotReady => tracing::debug!(peer = %refusal.peer, "peer refused: {}", refusal.why),
             RefusalKind::WrongAddress | RefusalKind::CommittedIsMissing => {
                 // Repeated every heartbeat.
-                if said.as_ref() != Some(&refusal.why) {
+                if last_logged.as_ref() != Some(&refusal.why) {
                     tracing::warn!(peer = %refusal.peer, "peer refused: {}", refusal.why);
-                    said = Some(refusal.why);
+                    last_logged = Some(refusal.why);
                 }
             }
         }
     }
 }
 
-/// `None` if the laboratory has lost the question or its answer. Pings measure the real network, so it lets
+/// `None` if the lab has dropped the request or its response. Pings measure the real network, so the lab lets
 /// them pass.
 async fn handle_question(admitted: Arc<Admitted>, question: pb::Question) -> Option<pb::Answer> {
     let running = &admitted.running;
@@ -307,7 +308,7 @@ impl Peer for PeerService {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Reply<pb::HelloReply> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         if let Some(header) = &message.header {
-            self.note_if_stranger(&sender, header, message.is_in_settings);
+            self.note_if_unknown_sender(&sender, header, message.is_in_settings);
         }
         let reply = self.guard.answer(self.running.get().map(|running| &running.consensus), &message).await;
         let is_leaving = || refusal(RefusalKind::NotReady, "it is leaving its cluster".to_owned());
@@ -319,7 +320,7 @@ impl Peer for PeerService {
         let running = self.running.get();
         if let Some(name) = message.me.as_ref().and_then(|me| MemberName::parse(&me.name).ok()) {
             let members = running.map_or_else(Vec::new, |running| running.consensus.view().members);
-            sender.may_speak_for(&name, &message.url, &members)?;
+            sender.check_certificate(&name, &message.url, &members)?;
         }
         let members = running.map(|running| &*running.members);
         Ok(Response::new(join::let_in(members, message, sender.ip).await))
@@ -362,7 +363,7 @@ impl Peer for PeerService {
             return Ok(Response::new(Box::pin(futures::stream::empty())));
         };
         let admitted = Arc::new(self.admit(&sender, first.header.as_ref()).await?);
-        // A broken stream ends the input; who asks opens another one.
+        // A broken stream ends the input; the sender then opens another one.
         let questions = questions.scan((), |(), question| std::future::ready(question.ok()));
         let answers = questions.map(move |question| handle_question(admitted.clone(), question));
         Ok(Response::new(Box::pin(
@@ -412,7 +413,7 @@ impl Peer for PeerService {
     ) -> Reply<Self::FetchSnapshotStream> {
         let (sender, mut messages) = (Sender::of(&request), request.into_inner());
         let first = first_message(&mut messages).await?.unwrap_or_default();
-        // The sender has no run yet. Its start is judged when it has a table again.
+        // The sender has no boot ID yet. Its boot is checked once it has a database again.
         let (Admitted { running, from, .. }, _) = self.identify(&sender, first.header.as_ref())?;
         if running.consensus.view().member(from).is_none() {
             return Err(Status::permission_denied(format!(
@@ -473,17 +474,17 @@ mod tests {
         let sender = Sender { certificate: Some(Arc::new(certificate)), ip: None };
         let name = MemberName::parse("10.0.0.4-4000").expect("a name");
         let added = MemberView { name, incarnation: Incarnation::NONE, ..MemberView::default() };
-        assert!(sender.may_speak_as(&added, &[]).is_ok());
+        assert!(sender.check_member_certificate(&added, &[]).is_ok());
         let started = MemberView { incarnation: Incarnation(uuid::Uuid::from_u128(1)), ..added };
-        assert!(sender.may_speak_as(&started, &[]).is_err());
+        assert!(sender.check_member_certificate(&started, &[]).is_err());
         let here = MemberView { url: "https://10.0.0.4:2380".to_owned(), ..started.clone() };
         let other = |name| MemberView { name: MemberName::parse(name).expect("a name"), ..here.clone() };
-        assert!(sender.may_speak_as(&here, &[here.clone(), other("another")]).is_ok(), "it is for this host");
+        assert!(sender.check_member_certificate(&here, &[here.clone(), other("another")]).is_ok(), "it is for this host");
         assert!(
-            sender.may_speak_as(&here, &[here.clone(), other("node-4")]).is_err(),
+            sender.check_member_certificate(&here, &[here.clone(), other("node-4")]).is_err(),
             "it is the other member's"
         );
         let name = MemberName::parse("node-4").expect("a name");
-        assert!(sender.may_speak_as(&MemberView { name, ..started }, &[]).is_ok());
+        assert!(sender.check_member_certificate(&MemberView { name, ..started }, &[]).is_ok());
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Through `ssh -L` or a load balancer, a client reaches one node, and the addresses of the others mean nothing to it.
 //! The node that it reaches checks its credentials, and sends the request on with only the user's name, as it does
-//! with a forwarded write. The receiver judges that user's permissions itself.
+//! with a forwarded write. The receiver checks that user's permissions itself.
 //!
 //! Relayed requests have a connection of their own, so a long reply delays no heartbeat and no entry. The faults of
-//! the laboratory do not apply to it, because the web console must show both sides of a partition.
+//! the lab do not apply to it, because the web console must show both sides of a partition.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,7 +33,7 @@ use bellwether_store::{Access, Store, Who};
 
 /// The core sends the reply, so it does that in pieces between its other work.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Limit of cached connections. More than that are those of members that have left or moved.
+/// Limit of cached connections. Any more must belong to members that have left or moved.
 const MAX_CONNECTIONS: usize = 32;
 
 pub type RelayedBody = BoxStream<'static, Result<Bytes, String>>;
@@ -127,7 +127,7 @@ fn error_of(status: &Status) -> RelayError {
     }
 }
 
-/// Leaves out the credentials, the origin that the first node has judged, and the headers about one connection.
+/// Leaves out the credentials, the origin that the first node has checked, and the headers about one connection.
 fn headers_to_pb(headers: &HeaderMap) -> Vec<pb::HttpHeader> {
     use header::{AUTHORIZATION, CONNECTION, COOKIE, EXPECT, ORIGIN, TE, TRANSFER_ENCODING, UPGRADE};
     let local = [

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use bellwether_base::error::{Error, Result};
 
 /// How often to check whether there is a leader. An election takes some hundred milliseconds.
-const LEADER_POLL: Duration = Duration::from_millis(20);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether the attempt failed because there was no leader, and changed nothing.
-fn is_for_want_of_a_leader(error: &Error) -> bool {
+fn is_no_leader_error(error: &Error) -> bool {
     matches!(error, Error::NotLeader { .. } | Error::NoQuorum { .. })
 }
 
@@ -34,11 +34,11 @@ pub async fn retry_while<T, F: Future<Output = Result<T>>>(
     loop {
         match attempt(left).await {
             Err(error)
-                if is_for_want_of_a_leader(&error)
+                if is_no_leader_error(&error)
                     && is_expected()
-                    && Instant::now() + LEADER_POLL < deadline =>
+                    && Instant::now() + LEADER_POLL_INTERVAL < deadline =>
             {
-                tokio::time::sleep(LEADER_POLL).await;
+                tokio::time::sleep(LEADER_POLL_INTERVAL).await;
                 left = deadline - Instant::now();
             }
             answer => return answer,
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_may_have_happened_is_never_tried_again() {
+    async fn an_unknown_outcome_is_never_retried() {
         let tries = Cell::new(0);
         let unknown = || Error::Unknown { why: "no answer".to_owned() };
         let attempt = async |_| {

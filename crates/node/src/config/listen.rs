@@ -129,7 +129,8 @@ impl Listeners {
         all
     }
 
-    /// The system would only say that the second address is in use, as if another process had it.
+    /// Reports overlapping addresses. Otherwise the OS would only say that the second address is in use, as if
+    /// another process had it.
     pub(super) fn check_overlaps(&self, check: &mut SettingsCheck, main: SocketAddr) {
         let all = self.addresses(main);
         for (index, (setting, address)) in all.iter().enumerate() {

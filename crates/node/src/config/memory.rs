@@ -1,16 +1,16 @@
 //! The sizes of caches and buffers.
 //!
-//! The kernel ends a process that needs more memory than its container may use. After the next start,
-//! the same load would end it again. So a node with such a limit has smaller caches and buffers, and
+//! The OOM killer terminates a process that needs more memory than its container may use. After a restart, the same
+//! load would get it killed again. So a node with such a limit has smaller caches and buffers, and
 //! [`Memory::within`] is the only place that decides how small.
 //!
 //! Example: in a container of 128 MiB, the node itself takes 32 MiB. An eighth of the other 96 MiB is
 //! for values that were read recently, and another eighth for writes that wait.
 
 const MIB: usize = 1024 * 1024;
-/// The memory of a node without data and clients: its program, its threads, and the page cache of its table.
+/// The memory of a node without data and clients: its program, its threads, and the page cache of its database.
 const OWN_BYTES: usize = 32 * MIB;
-/// The lowest limit with which a node starts. With less memory, a few large values could end it.
+/// The lowest limit with which a node starts. With less memory, a few large values could get it killed.
 const MIN_LIMIT_BYTES: usize = 64 * MIB;
 /// The memory that an old revision takes in the key index.
 const REVISION_BYTES: usize = 20;
@@ -27,7 +27,7 @@ pub struct Memory {
     pub read_cache_bytes: usize,
     /// The newest log entries, for apply and replication.
     pub log_cache_bytes: usize,
-    /// Applied changes that are not in the table yet. Above this size the disk is too slow, and writes
+    /// Applied changes that are not in the database yet. Above this size the disk is too slow, and writes
     /// wait for it.
     pub tail_bytes: usize,
     /// Writes that wait for their turn. Above this size, clients are told to come back later.

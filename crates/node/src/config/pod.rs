@@ -34,13 +34,13 @@ impl Pod {
             .collect()
     }
 
-    /// Whether the member is a pod of this set for which a set of this size has no place. A size of 0 only stops the
-    /// cluster, which keeps its members for the next start.
+    /// Whether the member is a pod of this set whose ordinal is too high for a set of this size. A size of 0 only
+    /// stops the cluster, which keeps its members for the next scale-up.
     pub fn is_surplus(&self, member: &str, size: u32) -> bool {
         size > 0 && self.ordinal_of(member).is_some_and(|ordinal| ordinal >= size)
     }
 
-    /// `None` if the member is no pod of this set.
+    /// `None` if the member is not a pod of this set.
     pub fn ordinal_of(&self, member: &str) -> Option<u32> {
         member.strip_prefix(&self.set)?.strip_prefix('-')?.parse().ok()
     }

@@ -23,10 +23,10 @@ pub(super) const ELECTION_TIMEOUT_MS: u64 = 350;
 const WATCH_PROGRESS_INTERVAL_MS: u64 = 10 * 60 * 1000;
 /// Free space that remains for purging the log and the state, which need a little disk space to work.
 const MIN_FREE_BYTES: u64 = 64 * MIB;
-/// Damage is rare, and a comparison reads the whole table with a tenth of a core. With a few minutes in
-/// between, nobody notices the comparisons, and a damaged node does not serve for long.
+/// Corruption is rare, and a comparison reads the whole database with a tenth of a core. With a few minutes in
+/// between, nobody notices the comparisons, and a corrupt node does not serve for long.
 const HASH_CHECK_INTERVAL_MS: u64 = 5 * 60 * 1000;
-/// A scrub bypasses the cache, so more of them would keep an idle disk busy. A start verifies the whole table, too.
+/// A scrub bypasses the cache, so more of them would keep an idle disk busy. A boot verifies the whole database, too.
 const SCRUB_INTERVAL_MS: u64 = 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -65,9 +65,9 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_JOIN", value_name = "URLS", default_value = "")]
     pub join: String,
 
-    /// In Kubernetes, instead of PEERS: found or join the cluster of this pod's StatefulSet, and leave it when the set
-    /// is scaled down. NODE_ID must be the pod's name, ADVERTISE_URL must begin with it, and the pod's service account
-    /// must be allowed to get the set's scale
+    /// In Kubernetes, instead of PEERS: bootstrap or join the cluster of this pod's StatefulSet, and leave it when
+    /// the set is scaled down. NODE_ID must be the pod's name, ADVERTISE_URL must begin with it, and the pod's
+    /// service account must be allowed to get the set's scale
     #[arg(long, env = "BELLWETHER_FOLLOW_STATEFUL_SET", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
     pub follow_stateful_set: bool,
 
@@ -109,13 +109,13 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_ELECTION", value_enum, value_name = "POLICY", default_value_t)]
     pub election: ElectionPolicy,
 
-    /// This node's claim to the leadership, from 0 to 1000. A healthy voter with a higher priority takes over,
+    /// This node's priority for leadership, from 0 to 1000. A healthy voter with a higher priority takes over,
     /// and a node with 0 leads only if no other can. It counts only with the election policy raft
     #[arg(long, env = "BELLWETHER_LEADER_PRIORITY", value_name = "N", default_value_t = DEFAULT_LEADER_PRIORITY)]
     pub leader_priority: u32,
 
-    /// As the leader, hand over to a voter of the same priority that is much nearer to a majority. With false,
-    /// distance causes no leader change
+    /// As the leader, transfer leadership to a voter of the same priority with a much lower round-trip time (RTT)
+    /// to a majority. With false, RTT never causes a leader change
     #[arg(long, env = "BELLWETHER_LEADER_PLACEMENT", value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
     pub leader_placement: bool,
 
@@ -128,7 +128,7 @@ pub struct Settings {
     pub heartbeat_ms: u64,
 
     /// After this time without a heartbeat, the leader counts as lost. Each node then waits another 30 to
-    /// 100 percent of it, at random, before it starts an election. Unless you set it, the measured round trip
+    /// 100 percent of it, at random, before it starts an election. Unless you set it, the measured round-trip time
     /// between the members is added. Use the same value on every node
     #[arg(long, env = "BELLWETHER_ELECTION_TIMEOUT_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = ELECTION_TIMEOUT_MS)]
     pub election_timeout_ms: u64,
@@ -152,7 +152,7 @@ pub struct Settings {
     pub audit_log_file: Option<PathBuf>,
 
     /// The number of threads that serve clients, in addition to the thread for consensus. With 0, one
-    /// thread does everything [default: one per remaining processor, at least 1]
+    /// thread does everything [default: one per remaining CPU, at least 1]
     #[arg(long, alias = "worker-threads", env = "BELLWETHER_SERVING_THREADS", value_name = "N")]
     pub serving_threads: Option<usize>,
 
@@ -220,8 +220,8 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_HASH_CHECK_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = HASH_CHECK_INTERVAL_MS)]
     pub hash_check_interval_ms: u64,
 
-    /// The pause between two scrubs, each of which reads the whole table from the disk at up to 4 MiB per second to
-    /// find damage. 0 turns scrubbing off; data that is read is verified in any case
+    /// The pause between two scrubs, each of which reads the whole database from the disk at up to 4 MiB per second to
+    /// detect corruption. 0 turns scrubbing off; data that is read is verified in any case
     #[arg(long, env = "BELLWETHER_SCRUB_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = SCRUB_INTERVAL_MS)]
     pub scrub_interval_ms: u64,
 
@@ -242,7 +242,7 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_REPLICATION_DELAY_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 0)]
     pub replication_delay_ms: u64,
 
-    /// Turn on the laboratory: everyone who can reach this node can cause faults in it, through the requests
+    /// Turn on the lab: everyone who can reach this node can cause faults in it, through the requests
     /// under /v1/lab. While authentication is on, that takes the role root. For classes and tests, never
     /// with important data
     #[arg(long, env = "BELLWETHER_LAB", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]

@@ -121,7 +121,7 @@ impl WrittenSettings {
         self.values.contains_key(flag) || self.packaged.contains_key(flag)
     }
 
-    /// The flags that say the same as the flags and variables that the user has written.
+    /// The flags that are equivalent to the flags and variables that the user has written.
     pub fn as_flags(&self) -> impl Iterator<Item = (&str, &OsStr)> {
         let outside_file = self.values.iter().filter(|(_, value)| !matches!(value.source, Source::File(_)));
         outside_file.map(|(flag, value)| (flag.as_str(), value.text.as_os_str()))
@@ -142,7 +142,7 @@ impl WrittenSettings {
         self.packaged.insert(flag.to_owned(), WrittenValue { text: text.into(), source });
     }
 
-    /// Reports what the user has written as `named` with all other problems.
+    /// Rejects the input that the user wrote as `named`. It is reported with all other problems.
     pub fn refuse(&mut self, named: &str, why: impl ToString) {
         self.problems.push(Problem::new(named, why));
     }
@@ -234,7 +234,7 @@ impl WrittenSettings {
         if !keys.iter().any(|known| known == key) {
             let hint = nearest(key, keys.iter().map(String::as_str));
             self.problems.push(Problem::new(&named, format!("unknown setting{hint}")));
-        } else if let Some(text) = text_of(value) {
+        } else if let Some(text) = toml_to_string(value) {
             self.add(&key.replace('_', "-"), text.into(), Source::File(path.to_owned()));
         } else {
             let why = "the value must be a string, an integer, a boolean or a list of strings";
@@ -266,7 +266,7 @@ impl WrittenSettings {
         let mut problems = std::mem::take(&mut self.problems);
         match settings.validate() {
             Ok(mut config) if problems.is_empty() => {
-                // The default, written down, is a choice like any other value.
+                // A timeout that is set explicitly is fixed, even if it equals the default.
                 config.election_timeout_is_fixed = self.source("election-timeout-ms").is_some();
                 config.ignored_variables = ignored_variables;
                 return Ok((settings, config));
@@ -300,7 +300,7 @@ fn command() -> Command {
     command.mut_args(|argument| argument.env(Resettable::Reset))
 }
 
-/// Returns the argument that sets a flag to this text, if the text is valid.
+/// Returns the argument that sets a flag to this string, if the string is valid.
 fn argument_for(flag: &str, text: &OsStr) -> Result<OsString, clap::Error> {
     let mut argument = OsString::from(format!("--{flag}="));
     argument.push(text);
@@ -343,7 +343,7 @@ fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     best.map_or_else(String::new, |(_, known)| format!("; did you mean {known}?"))
 }
 
-fn text_of(value: &toml::Value) -> Option<String> {
+fn toml_to_string(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
@@ -378,7 +378,7 @@ impl Args for WrittenSettings {
         // The help shows the headings in the order of their first arguments.
         arguments.sort_by_cached_key(section);
         into.args(arguments.into_iter().map(|argument| {
-            let (parser, (_, heading)) = (AnyText(argument.get_value_parser().clone()), section(&argument));
+            let (parser, (_, heading)) = (AnyString(argument.get_value_parser().clone()), section(&argument));
             argument.value_parser(parser).help_heading(heading)
         }))
     }
@@ -409,11 +409,11 @@ impl FromArgMatches for WrittenSettings {
     }
 }
 
-/// Accepts any text, but still lists the possible values in the help.
+/// Accepts any string, but still lists the possible values in the help.
 #[derive(Clone)]
-struct AnyText(ValueParser);
+struct AnyString(ValueParser);
 
-impl TypedValueParser for AnyText {
+impl TypedValueParser for AnyString {
     type Value = OsString;
 
     fn parse_ref(&self, _: &Command, _: Option<&Arg>, value: &OsStr) -> Result<OsString, clap::Error> {

@@ -52,7 +52,7 @@ pub fn nearest_allowed(flag: &str, value: &str) -> Option<u64> {
         "watch-progress-notify-interval-ms" => MIN_WATCH_PROGRESS_MS..=MAX_MS,
         _ => return None,
     };
-    // For etcd, 0 is no small number, but a default or a mistake.
+    // For etcd, 0 selects a default or is a mistake, so it is not clamped.
     let value = value.parse::<u64>().ok().filter(|value| *value > 0 && !allowed.contains(value))?;
     Some(value.clamp(*allowed.start(), *allowed.end()))
 }
@@ -157,7 +157,7 @@ impl Settings {
         if let Some(ip) = listen.as_ref().and_then(|ip| ip.parse::<std::net::IpAddr>().ok()) {
             listeners.check_overlaps(&mut check, (ip, self.port).into());
         }
-        // Members of a port of their own use TLS if they have a certificate, whatever their URLs begin with.
+        // On a dedicated peer port, members use TLS if they have a certificate, regardless of the URL scheme.
         if listeners.client_urls.is_empty() || tls.members.is_none() {
             check_schemes(&mut check, &tls, peers.iter().flatten(), advertise_url.iter().flatten());
         }
@@ -330,7 +330,7 @@ fn node_name(text: &str) -> Result<MemberName, String> {
 }
 
 fn listen_address(text: &str) -> Result<String, String> {
-    let fix = "use 0.0.0.0 for all interfaces, or 127.0.0.1 for this machine only";
+    let fix = "use 0.0.0.0 for all IPv4 interfaces, :: for IPv6 too, or 127.0.0.1 for this machine only";
     text.parse::<IpAddr>()
         .map(|ip| ip.to_string())
         .map_err(|_| format!("{text:?} is not an IP address; {fix}"))

@@ -1,7 +1,7 @@
-//! A marker file that says that the last run stopped cleanly: the table has everything that the
+//! A marker file that says that the last boot ended in a clean shutdown: the database has everything that the
 //! node ever showed to clients.
 //!
-//! If a node finds the marker at its start, it can serve local reads at once. Without the marker,
+//! If a node finds the marker at boot, it can serve local reads at once. Without the marker,
 //! after a crash, the node must first learn from a leader what had been applied.
 
 use std::io;
@@ -11,8 +11,8 @@ use bellwether_base::env::Disk;
 /// The file is empty. Only its existence counts.
 const FILE: &str = "AT_REST";
 
-/// Returns whether the last run left the marker, and removes it. The removal is on disk before this
-/// run shows anything newer.
+/// Returns whether the last boot left the marker, and removes it. The removal is on disk before this boot serves
+/// anything newer.
 pub fn take(disk: &dyn Disk) -> io::Result<bool> {
     if !disk.list("")?.iter().any(|name| name == FILE) {
         return Ok(false);
@@ -22,7 +22,7 @@ pub fn take(disk: &dyn Disk) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Leaves the marker. Call this only when no client is served any more and the table has everything
+/// Leaves the marker. Call this only when no client is served any more and the database has everything
 /// that is applied.
 pub fn leave(disk: &dyn Disk) -> io::Result<()> {
     disk.open(FILE, true)?.sync()?;
@@ -37,10 +37,10 @@ mod tests {
     use super::*;
     use bellwether_base::env::fake_disk::FakeDisk;
 
-    /// A removed marker must not come back after a power failure: this run may have shown more than
-    /// the table has.
+    /// A removed marker must not come back after a power failure: this boot may have served data that the database
+    /// lacks.
     #[test]
-    fn a_word_that_was_taken_stays_taken_wherever_the_power_goes() {
+    fn a_removed_marker_stays_removed_after_a_power_failure() {
         for seed in 0..20 {
             let disk = FakeDisk::new();
             assert!(!take(&disk).expect("reads"));

@@ -1,11 +1,11 @@
-//! Tells the story of the cluster in the log: elections, leaders, followers, and members that are
+//! Logs cluster events: elections, leaders, followers, and members that are
 //! lost or back. The log lines use the words of the course chapter that `tests/it/walkthrough.rs`
 //! plays. [`writes`] logs each write.
 //!
-//! Whenever something changes in the engine, the narrator makes a [`Scene`] of the present state.
-//! It compares the scene with the last one and logs the lines that explain the difference.
+//! Whenever something changes in the engine, the logger captures a [`RaftStatus`] of the present state.
+//! It compares that status with the last one and logs the lines that explain the difference.
 //!
-//! Example: in the last scene node-1 leads term 1, and in the new one this node leads term 2. So the
+//! Example: in the last status node-1 leads term 1, and in the new one this node leads term 2. So the
 //! log gets the line "👑 Became LEADER for term 2".
 //!
 //! A new leader logs its lines at once, the other members log theirs a moment later. So a leader
@@ -24,9 +24,9 @@ use bellwether_raft::election::Condition;
 use bellwether_raft::events::{ElectionLine, ElectionStep};
 use bellwether_raft::view::{MemberView, View};
 
-/// Changes come in bursts, so a scene must be unchanged for this long before it is logged.
-const SETTLE: Duration = Duration::from_millis(30);
-/// A follower counts as lost after this many leases without an answer. On a busy machine a single
+/// Changes come in bursts, so a status must be unchanged for this long before it is logged.
+const DEBOUNCE: Duration = Duration::from_millis(30);
+/// A follower counts as lost after this many leases without a response. On a busy machine a single
 /// lease is too short.
 const LOST_LEASES: u32 = 3;
 /// After this many leases without a leader, a node has asked all others for votes and knows which
@@ -34,7 +34,7 @@ const LOST_LEASES: u32 = 3;
 const ELECTION_LEASES: u32 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Scene {
+struct RaftStatus {
     term: Term,
     /// This node won the election and has not been without a majority since.
     leads: bool,
@@ -42,26 +42,26 @@ struct Scene {
     /// The member that this node voted for in this term.
     voted_for: Option<MemberId>,
     voters: Vec<MemberId>,
-    /// Without an answer: members if this node leads, voters if there is no leader.
+    /// The unresponsive nodes: any members if this node leads, or only voters if there is no leader.
     missing: Vec<MemberId>,
 }
 
-impl Scene {
+impl RaftStatus {
     /// The number of missing voters that must come back to form a majority.
-    fn lacking(&self) -> usize {
+    fn voters_needed(&self) -> usize {
         let majority = self.voters.len() / 2 + 1;
         let here = self.voters.iter().filter(|voter| !self.missing.contains(voter)).count();
         majority.saturating_sub(here)
     }
 }
 
-/// The narrator's memory between two looks at the engine.
-struct Narrator {
+/// The logger's state between two polls of the engine.
+struct EventLogger {
     consensus: Consensus,
-    last: Option<Scene>,
-    /// When the narrator first saw the present scene, if that scene is not logged yet.
-    untold_since: Option<Instant>,
-    looked_at: Instant,
+    last: Option<RaftStatus>,
+    /// When the logger first saw the current status, if that status is not logged yet.
+    pending_since: Option<Instant>,
+    polled_at: Instant,
     /// The time since when this process has run without a pause. Silence before that time proves
     /// nothing.
     awake_since: Instant,
@@ -77,11 +77,11 @@ struct Narrator {
 /// Runs until the engine stops.
 pub async fn run(consensus: Consensus) {
     let now = Instant::now();
-    let mut narrator = Narrator {
+    let mut logger = EventLogger {
         consensus: consensus.clone(),
         last: None,
-        untold_since: None,
-        looked_at: now,
+        pending_since: None,
+        polled_at: now,
         awake_since: now,
         leads_since: None,
         leaderless_since: None,
@@ -90,54 +90,54 @@ pub async fn run(consensus: Consensus) {
     };
     loop {
         let changes = consensus.changes();
-        narrator.look();
+        logger.poll();
         tokio::select! { biased;
             () = changes => {}
-            // Some changes come without an event: a lease runs out in silence.
+            // Some changes come without an event: a lease expires without a notification.
             () = consensus.next_check(consensus.timing().heartbeat) => {}
-            () = tokio::time::sleep(SETTLE), if narrator.untold_since.is_some() => {}
+            () = tokio::time::sleep(DEBOUNCE), if logger.pending_since.is_some() => {}
         }
     }
 }
 
-impl Narrator {
-    fn look(&mut self) {
+impl EventLogger {
+    fn poll(&mut self) {
         let view = self.consensus.view();
-        let now = self.see(&view);
-        // The state that a restart reads from disk is not news.
-        let beginning = || Scene { leads: false, leader: None, missing: Vec::new(), ..now.clone() };
-        let last = self.last.get_or_insert_with(beginning);
+        let now = self.capture_status(&view);
+        // The state that a restart reads from disk is not logged as a change.
+        let initial = || RaftStatus { leads: false, leader: None, missing: Vec::new(), ..now.clone() };
+        let last = self.last.get_or_insert_with(initial);
         if *last == now {
-            self.untold_since = None;
+            self.pending_since = None;
             return;
         }
-        let settled = self.untold_since.get_or_insert_with(Instant::now).elapsed() >= SETTLE;
+        let is_stable = self.pending_since.get_or_insert_with(Instant::now).elapsed() >= DEBOUNCE;
         let wins = now.leads && !last.leads;
         let votes = (now.term, now.voted_for) != (last.term, last.voted_for) && now.leader.is_none();
         let misses_leader = last.leader.is_some() && now.leader.is_none() && self.lost_leader == last.leader;
         // After a pause, this process will soon hear what has happened in the meantime.
-        let dazed =
+        let just_resumed =
             last.leads && view.engine_leads && self.awake_since.elapsed() < self.consensus.timing().lease();
-        if settled && !dazed || wins || votes || misses_leader {
+        if is_stable && !just_resumed || wins || votes || misses_leader {
             let lines =
-                Story { last, now: &now, view: &view, me: self.consensus.me(), led: self.led }.lines();
+                StatusDiff { last, now: &now, view: &view, me: self.consensus.me(), led: self.led }.lines();
             for line in lines {
                 match line {
                     Line::Plain(text) => self.consensus.log_event(&text),
                     Line::Election(line) => self.consensus.log_election(line),
                 }
             }
-            self.untold_since = None;
+            self.pending_since = None;
             self.led = if now.leads { Some(now.term) } else { self.led };
             self.last = Some(now);
         }
     }
 
-    /// Makes a scene of the engine's state.
-    fn see(&mut self, view: &View) -> Scene {
+    /// Captures the engine's current status.
+    fn capture_status(&mut self, view: &View) -> RaftStatus {
         let (now, timing) = (Instant::now(), self.consensus.timing());
         let lease = timing.lease();
-        if now - std::mem::replace(&mut self.looked_at, now) > lease / 2 + timing.heartbeat {
+        if now - std::mem::replace(&mut self.polled_at, now) > lease / 2 + timing.heartbeat {
             self.awake_since = now;
         }
         let is_awake = now - self.awake_since > lease;
@@ -169,7 +169,7 @@ impl Narrator {
             _ => Vec::new(),
         };
         let voted = view.vote.term == view.term && view.term > 0;
-        let mut scene = Scene {
+        let mut status = RaftStatus {
             term: view.term,
             leads: false,
             leader: view.leader,
@@ -178,9 +178,9 @@ impl Narrator {
             missing,
         };
         let acknowledged = view.leader == Some(self.consensus.me());
-        let has_just_won = view.engine_leads && view.quorum_acked_ago.is_none() && scene.lacking() == 0;
-        scene.leads = acknowledged || has_just_won;
-        scene
+        let has_just_won = view.engine_leads && view.quorum_acked_ago.is_none() && status.voters_needed() == 0;
+        status.leads = acknowledged || has_just_won;
+        status
     }
 
     /// Whether a follower has not answered this leader for longer than `timeout`.
@@ -204,29 +204,29 @@ fn since(start: &mut Option<Instant>, holds: bool) -> Duration {
     start.get_or_insert_with(Instant::now).elapsed()
 }
 
-/// The web console draws elections, so their lines carry their facts beside the text.
+/// The web console draws elections, so their lines carry structured fields besides the text.
 enum Line {
     Plain(String),
     Election(ElectionLine),
 }
 
-/// Two scenes, and everything needed to tell how the first became the second.
-struct Story<'a> {
-    last: &'a Scene,
-    now: &'a Scene,
+/// Two consecutive statuses, and the context needed to describe the change between them.
+struct StatusDiff<'a> {
+    last: &'a RaftStatus,
+    now: &'a RaftStatus,
     view: &'a View,
     me: MemberId,
     led: Option<Term>,
 }
 
-impl Story<'_> {
+impl StatusDiff<'_> {
     fn lines(&self) -> Vec<Line> {
         let without_leadership = match (self.last.leads, self.now.leads) {
             (true, false) => vec![self.stepping_down()],
             (false, false) => self.without_leader(),
             (_, true) => Vec::new(),
         };
-        let followers = if self.now.leads { self.lost_and_back() } else { Vec::new() };
+        let followers = if self.now.leads { self.follower_changes() } else { Vec::new() };
         without_leadership
             .into_iter()
             .map(Line::Plain)
@@ -246,10 +246,10 @@ impl Story<'_> {
     fn no_majority(&self) -> String {
         let missing = self.now.missing.iter().copied().filter(|id| self.now.voters.contains(id));
         let missing: Vec<MemberId> = missing.collect();
-        let until = match (missing.len(), self.now.lacking()) {
+        let until = match (missing.len(), self.now.voters_needed()) {
             (1, _) => "it is back".to_owned(),
             (_, 1) => "one of them is back".to_owned(),
-            (_, lacking) => format!("{lacking} of them are back"),
+            (_, voters_needed) => format!("{voters_needed} of them are back"),
         };
         format!("no majority without {}. Writes are refused until {until}", self.names(missing))
     }
@@ -260,7 +260,7 @@ impl Story<'_> {
                 format!("Stepping down: {} leads term {}", self.names([leader]), self.now.term)
             }
             None if self.view.disk_stalled => "Stepping down: this node's disk does not answer".to_owned(),
-            None if self.now.lacking() > 0 => format!("Stepping down: {}", self.no_majority()),
+            None if self.now.voters_needed() > 0 => format!("Stepping down: {}", self.no_majority()),
             None if self.view.engine_leads => "Stepping down: no majority answers".to_owned(),
             None if self.now.term == self.last.term => {
                 "Stepping down: another node was asked to lead".to_owned()
@@ -270,7 +270,7 @@ impl Story<'_> {
     }
 
     /// Lines about this leader's followers. A new leader names all followers that are missing.
-    fn lost_and_back(&self) -> Vec<String> {
+    fn follower_changes(&self) -> Vec<String> {
         let before = if self.last.leads { &self.last.missing[..] } else { &[] };
         let now = &self.now.missing;
         let lost: Vec<MemberId> = now.iter().copied().filter(|id| !before.contains(id)).collect();
@@ -294,7 +294,7 @@ impl Story<'_> {
             Some(lost) if now.leader.is_none() && !term_began && self.view.gone_leader.is_none() => {
                 vec![format!("Election timeout! No heartbeat from {}", self.names([lost]))]
             }
-            _ if now.leader.is_none() && now.lacking() > 0 && last.lacking() == 0 => {
+            _ if now.leader.is_none() && now.voters_needed() > 0 && last.voters_needed() == 0 => {
                 vec![format!("No leader can be elected: {}", self.no_majority())]
             }
             _ => Vec::new(),

@@ -16,7 +16,7 @@ pub struct Alarm {
     /// The log entry after which the states were compared.
     pub at: LogId,
     pub why: String,
-    /// False if no majority could be asked, so that this node believed the leader. A later
+    /// False if no majority could be asked, so that this node trusted the leader. A later
     /// comparison may lift the alarm.
     pub certain: bool,
     /// This node has entries that the others have lost, not the other way round.
@@ -56,7 +56,7 @@ impl Alarm {
     }
 
     pub fn unreadable(at: LogId, error: &io::Error) -> Self {
-        let why = format!("this node's table cannot be read: {error}");
+        let why = format!("this node's database cannot be read: {error}");
         Self { at, why, certain: true, others_lost_it: false }
     }
 

@@ -1,6 +1,6 @@
 //! The reasons why this node refuses requests.
 //!
-//! Tasks of the node note a reason here, and the services look here before they answer:
+//! Tasks of the node record a reason here, and the services check it before they respond:
 //!
 //! - The node has no cluster yet: it waits for other nodes.
 //! - The node has not compared its directory with its peers yet, or is held because of a conflict ([`Gate`]).
@@ -10,8 +10,8 @@
 //! - The node has stopped applying entries. Only watches are refused.
 //! - The disk is nearly full, or the store has reached its quota. Only writes that grow the store are refused.
 //!
-//! The most frequent reason changes too often to be noted: another member is the leader, or no member is.
-//! [`not_leader`] looks at the present state instead.
+//! The most frequent reason changes too often to be recorded: another member is the leader, or no member is.
+//! [`not_leader`] checks the current state instead.
 
 mod alarm;
 
@@ -30,10 +30,10 @@ pub use self::alarm::{Alarm, list};
 /// The reason why a node ended by itself.
 #[derive(Debug)]
 pub enum Exit {
-    /// The node cannot continue. The text says why, and how to fix it.
+    /// The node cannot continue. The message says why, and how to fix it.
     Failed(String),
-    /// The node has left its cluster or its consensus, or has found damage in its table. It must be started again
-    /// with the present content of its directory.
+    /// The node has left its cluster or its consensus, or has found corruption in its database. It must be
+    /// restarted with the current contents of its directory.
     StartAfresh,
 }
 
@@ -49,7 +49,7 @@ pub enum Gate {
     /// Only local reads, as without a leader.
     Checking,
     Open,
-    /// Only stale reads. The text says why, and what to do.
+    /// Only stale reads. The message says why, and what to do.
     Held(String),
 }
 
@@ -165,7 +165,7 @@ impl Health {
     }
 
     /// Returns an error if this node is in alarm, so that wrong data is not served.
-    pub fn require_sound(&self) -> Result<()> {
+    pub fn require_no_alarm(&self) -> Result<()> {
         match &*self.alarm.read() {
             None => Ok(()),
             Some(alarm) => Err(Error::StateDiffers { why: alarm.to_string() }),
@@ -243,9 +243,9 @@ mod tests {
 
     #[test]
     fn in_alarm_nothing_is_served() {
-        assert_eq!(Health::new(None).require_sound(), Ok(()));
-        let alarm = Alarm::unreadable(LogId { term: 1, index: 1 }, &io::Error::other("damaged"));
-        let refused = Health::new(Some(alarm)).require_sound();
+        assert_eq!(Health::new(None).require_no_alarm(), Ok(()));
+        let alarm = Alarm::unreadable(LogId { term: 1, index: 1 }, &io::Error::other("corrupt"));
+        let refused = Health::new(Some(alarm)).require_no_alarm();
         assert!(matches!(refused, Err(Error::StateDiffers { .. })), "{refused:?}");
     }
 }

@@ -29,7 +29,7 @@ pub struct VoterState {
 impl Node {
     /// Whether the directory has the data of a member, which needs no peers to start.
     pub fn has_member(disk: &dyn Disk) -> bool {
-        // The start explains an identity that cannot be read.
+        // An unreadable identity counts as a member, because the boot then reports the error.
         let is_member = |identity: Identity| identity.begun().is_some() && !identity.is_departing();
         Identity::read(disk).map_or(true, |identity| identity.is_some_and(is_member))
     }
@@ -51,7 +51,7 @@ impl Node {
         let Some(running) = self.shared.running.get() else { return Vec::new() };
         let (view, me) = (running.consensus.view(), running.consensus.me());
         let others = view.members.into_iter().filter(|member| view.role == Role::Leader && member.id != me);
-        // A new leader has had no answer from anybody yet, but its pings have.
+        // A new leader has had no response from any follower yet, so responses to its pings count, too.
         let silent = others.filter(|member| !member.answered_within(time) && member.round_trip.is_none());
         silent.map(|member| (member.id, member.name)).collect()
     }

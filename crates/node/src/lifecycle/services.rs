@@ -34,7 +34,7 @@ use bellwether_raft::{Consensus, Options, election};
 use super::Tasks;
 
 impl Node {
-    /// Finds or founds the cluster, then starts the engine and the services that need a cluster.
+    /// Finds or bootstraps the cluster, then starts the engine and the services that need a cluster.
     pub(super) async fn join_cluster(&self, tasks: &mut Tasks) -> Result<&Running, Exit> {
         let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
         let (had_cluster, is_first_run) = {
@@ -55,9 +55,9 @@ impl Node {
         let write_log = WriteLog::default();
         let founding_format = local.identity.lock().founding_format();
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
-        let (queue, gatherer) = WriteQueue::new(config.memory.queue_bytes);
+        let (queue, batcher) = WriteQueue::new(config.memory.queue_bytes);
         let writes = Arc::new(Writes {
-            retiring: Default::default(),
+            unused_leases: Default::default(),
             queue,
             consensus: consensus.clone(),
             clocks: clocks.clone(),
@@ -77,10 +77,10 @@ impl Node {
             Arc::new(LeaderTransfer { consensus: consensus.clone(), writes: writes.clone() });
         let registration = self.register(consensus.clone(), versions.clone(), is_first_run, tasks);
         let comparer = self.compare_states(&registration, clocks, tasks);
-        tasks.spawn(leader_transfer.clone().give_way(health.clone()));
+        tasks.spawn(leader_transfer.clone().step_down_on_alarm(health.clone()));
         let (moves, planned_moves) = tokio::sync::mpsc::channel(1);
-        tasks.spawn(leader_transfer.clone().make_moves(planned_moves));
-        tasks.spawn(gatherer.run(writes.clone()));
+        tasks.spawn(leader_transfer.clone().run_planned_transfers(planned_moves));
+        tasks.spawn(batcher.run(writes.clone()));
         tasks.spawn(confirmer);
 
         let leases = Leases {
@@ -91,7 +91,7 @@ impl Node {
             consensus: consensus.clone(),
             requests: self.shared.requests.clone(),
         };
-        tasks.spawn(leases.look_after());
+        tasks.spawn(leases.run());
 
         // These are the tasks that send to members without being asked.
         tasks.spawn(registration.after_check(consensus.clone().keep_connected()));
@@ -100,13 +100,13 @@ impl Node {
         tasks.spawn(consensus.clone().watch_large_packets());
         tasks.spawn(consensus.clone().purge_after_snapshots());
         tasks.spawn(event_log::run(consensus.clone()));
-        tasks.spawn(write_log.tell(consensus.clone()));
-        // They work for clients.
+        tasks.spawn(write_log.run(consensus.clone()));
+        // The watch feeds work for clients, so they run on serving threads.
         for hub in [&self.shared.watching, &self.shared.contenders] {
             let feeding = feed_watchers(hub.clone(), consensus.clone(), health.clone());
             tasks.0.spawn_on(feeding, &world.threads.next_serving());
         }
-        tasks.spawn(self.shared.leaderless.clone().look_for_leader(consensus.clone()));
+        tasks.spawn(self.shared.leaderless.clone().monitor(consensus.clone()));
         tasks.spawn(reads.clone().recover(health.clone()));
         self.measure_health(registration.clone(), had_cluster, tasks);
 
@@ -145,7 +145,7 @@ impl Node {
             me,
             run: identity.run,
             ancestors: identity.ancestors().to_vec(),
-            // A repaired table may be newer than the vote.
+            // A repaired database may be newer than the vote.
             first_term: log
                 .vote()
                 .map_or(0, |vote| vote.term)
@@ -203,7 +203,7 @@ impl Node {
         comparer
     }
 
-    /// Registers this start with the other members, and finds members that have moved.
+    /// Registers this boot with the other members, and finds members that have moved.
     fn register(
         &self,
         consensus: Consensus,
@@ -246,7 +246,7 @@ impl Node {
         let applying = applying::watch(consensus, health.clone(), watching.clone(), delay);
         tasks.0.spawn_on(applying.boxed(), &world.threads.next_serving());
         tasks.spawn(vitals.clone().watch_core());
-        let measuring = vitals.clone().keep_measuring(registration, metrics.clone());
+        let measuring = vitals.clone().run_sampler(registration, metrics.clone());
         tasks.0.spawn_on(measuring.boxed(), &world.threads.next_serving());
     }
 

@@ -2,7 +2,7 @@
 //! many.
 //!
 //! The store knows the time of each revision, also after a restart. [`Retention::goal`] decides,
-//! [`compact`] proposes. If a compaction fails, the next look proposes it again.
+//! [`compact`] proposes. If a compaction fails, the next poll proposes it again.
 //!
 //! The age is measured on the lease clock. A wall clock that jumps could otherwise delete a whole
 //! history. Time without a leader does not count, so history is then kept longer.
@@ -28,7 +28,7 @@ use bellwether_store::Times;
 use super::disk::DiskSpace;
 
 /// How often the leader checks. History is kept too long by up to a second of writes.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The history may pass its limit by this part of the age. Then one compaction removes the whole excess.
 const STEPS_PER_AGE: u64 = 20;
 /// The number of revisions, and their size, may pass its limit by this fraction, then one compaction
@@ -38,20 +38,20 @@ const SLACK: u64 = 8;
 
 /// Without `HISTORY_AGE_MS`, history of this age is always kept: long enough for a watching client to
 /// return after an outage and miss no event.
-const SURE_AGE: Duration = Duration::from_secs(3600);
+const MIN_AGE: Duration = Duration::from_secs(3600);
 /// Without `HISTORY_AGE_MS`, history is kept for this time if it is small enough.
-const LONG_AGE: Duration = Duration::from_secs(31 * 24 * 3600);
-/// The most bytes of history that are kept for longer than [`SURE_AGE`]: a million changes of small
+const MAX_AGE: Duration = Duration::from_secs(31 * 24 * 3600);
+/// The most bytes of history that are kept for longer than [`MIN_AGE`]: a million changes of small
 /// values. They take 30 MB of memory and up to 1 GB of disk.
 const LONG_HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// The part of the room on the disk, or of the quota, that this history may take.
-const PART_OF_ROOM: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 /// The store is under pressure if it is this many times as large as the room that is left. That is well before
 /// `doctor` warns.
 const PRESSURE: u64 = 2;
 /// At this many times the room that is left, writes are about to be refused, and all history goes.
 const EMERGENCY: u64 = 8;
-/// So small a history is not what fills a quota.
+/// A history of this size is always kept under a quota, because it is too small to fill one.
 const MIN_HISTORY_BYTES: u64 = 1024 * 1024;
 /// The time between two log lines about that pressure.
 const PRESSURE_WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -77,7 +77,7 @@ struct History<'a> {
     free_bytes: u64,
 }
 
-/// The room of the store, in bytes.
+/// The space usage of the store, in bytes.
 #[derive(Clone, Copy)]
 struct Space {
     stored: u64,
@@ -97,7 +97,7 @@ impl Space {
 impl History<'_> {
     /// The bytes that the history may take if it must leave room for data.
     fn share_of_room(&self) -> u64 {
-        self.free_bytes.saturating_add(self.times.bytes_since(self.compacted)) / PART_OF_ROOM
+        self.free_bytes.saturating_add(self.times.bytes_since(self.compacted)) / FREE_SPACE_DIVISOR
     }
 
     /// The revision up to which changes are older than `age`, or 0 if too few of them are.
@@ -127,7 +127,7 @@ impl Retention {
         Self { age: config.history_age, revisions, is_default }
     }
 
-    fn is_for_ever(&self) -> bool {
+    fn is_unlimited(&self) -> bool {
         self.age == Some(Duration::ZERO) && self.revisions == 0
     }
 
@@ -138,7 +138,7 @@ impl Retention {
             Some(age) => history.older_than(age),
             None => {
                 let too_large = history.larger_than(LONG_HISTORY_BYTES.min(history.share_of_room()));
-                history.older_than(LONG_AGE).max(too_large.min(history.older_than(SURE_AGE)))
+                history.older_than(MAX_AGE).max(too_large.min(history.older_than(MIN_AGE)))
             }
         };
         let by_number = if self.revisions > 0 { history.more_than(self.revisions) } else { 0 };
@@ -158,7 +158,7 @@ impl Retention {
 
         let is_emergency = space.stored / EMERGENCY >= history.free_bytes;
         let goal = match history.larger_than(kept_bytes) {
-            // The history knows only the bytes that were written, so it takes deletions of large values for small.
+            // The history knows only the bytes that were written, so it underestimates deletions of large values.
             _ if is_emergency && (is_quota || space.reclaimable() > kept_bytes) => history.revision,
             0 => return None,
             // Most of these changes have added keys, so a compaction would cost the history and free little.
@@ -175,10 +175,10 @@ impl Retention {
 pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
     let DiskSpace { config, store, consensus, .. } = &*space;
     let retention = Retention::new(config);
-    if retention.is_for_ever() {
+    if retention.is_unlimited() {
         return;
     }
-    let mut ticks = consensus.ticks(LOOK);
+    let mut ticks = consensus.ticks(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
     loop {
         ticks.tick().await;
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn with_zeroes_everything_is_kept() {
         let retention = Retention { age: Some(Duration::ZERO), revisions: 0, is_default: false };
-        assert!(retention.is_for_ever());
+        assert!(retention.is_unlimited());
         run(&retention, 100, 1 << 40, 0, |_, compacted| assert_eq!(compacted, 0));
     }
 }

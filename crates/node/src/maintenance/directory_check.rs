@@ -1,9 +1,9 @@
 //! Notices that the data directory was deleted, moved or replaced while the node runs.
 //!
-//! The node's open files would go on working, so it would acknowledge writes that no later start can find. Each
-//! look asks whether the names still lead to these files, and whether the log still has the entry that was its last
-//! at the look before: `cp` over a directory keeps the files, and changes only their contents. If the copy lacks the
-//! newest segment, the header of the table shows it instead.
+//! The node's open files would go on working, so it would acknowledge writes that no later boot can find. Each
+//! check verifies that the paths still lead to these files, and that the log still has the entry that was its last
+//! at the previous check: `cp` over a directory keeps the files, and changes only their contents. If the copy lacks
+//! the newest segment, the header of the database shows it instead.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,8 +19,8 @@ use bellwether_store::Store;
 use bellwether_store::repair::has_damaged_file;
 use bellwether_wal::{Landmark, Log};
 
-/// The time between two looks. For so long, the node may still acknowledge writes that its directory will not have.
-const PAUSE: Duration = Duration::from_millis(500);
+/// The time between two checks. For this long, the node may still acknowledge writes that its directory will not have.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct DirectoryCheck {
     disk: Arc<FencedDisk>,
@@ -28,41 +28,42 @@ pub struct DirectoryCheck {
     store: Store,
     landmark: Mutex<Option<Landmark>>,
     loss: OnceLock<String>,
-    has_damaged_table: AtomicBool,
+    has_corrupt_database: AtomicBool,
 }
 
 impl DirectoryCheck {
     pub fn new(disk: Arc<FencedDisk>, log: Log, store: Store) -> Self {
-        let has_damaged_table = has_damaged_file(&*disk).unwrap_or(false).into();
+        let has_corrupt_database = has_damaged_file(&*disk).unwrap_or(false).into();
         Self {
             disk,
             landmark: Mutex::new(log.landmark()),
             log,
             store,
             loss: OnceLock::new(),
-            has_damaged_table,
+            has_corrupt_database,
         }
     }
 
-    /// Whether the table from before a repair was still there at the last look. It does not wait for the disk.
-    pub fn has_damaged_table(&self) -> bool {
-        self.has_damaged_table.load(Ordering::Relaxed)
+    /// Whether the corrupt database from before a repair still existed at the last check. It does not wait for the
+    /// disk.
+    pub fn has_corrupt_database(&self) -> bool {
+        self.has_corrupt_database.load(Ordering::Relaxed)
     }
 
-    /// The cause and the advice, if a look has found the directory lost.
+    /// The cause and the advice, if a check has found the directory lost.
     pub fn loss(&self) -> Option<&String> {
         self.loss.get()
     }
 
-    /// Looks now, which blocks on the disk. A loss closes the disk, so that nothing more is acknowledged, and nothing
-    /// is written into a directory that belongs to somebody else by now.
-    pub fn look(&self) -> Option<&String> {
+    /// Checks the directory now, which blocks on the disk. A loss closes the disk, so that nothing more is
+    /// acknowledged, and nothing is written into a directory that belongs to somebody else by now.
+    pub fn check(&self) -> Option<&String> {
         if is_planted(Bug::DirectoryNotWatched) {
             return None;
         }
-        // Only a start makes that file, and only an operator removes it.
-        if self.has_damaged_table() && !has_damaged_file(&*self.disk).unwrap_or(true) {
-            self.has_damaged_table.store(false, Ordering::Relaxed);
+        // Only a boot creates that file, and only an operator removes it.
+        if self.has_corrupt_database() && !has_damaged_file(&*self.disk).unwrap_or(true) {
+            self.has_corrupt_database.store(false, Ordering::Relaxed);
         }
 
         let earlier = std::mem::replace(&mut *self.landmark.lock(), self.log.landmark());
@@ -80,10 +81,10 @@ impl DirectoryCheck {
 
     /// Returns when the directory is lost.
     pub async fn until_lost(self: Arc<Self>, workers: Workers) -> String {
-        let looks = workers.steps("directory", move || self.look().cloned());
+        let checks = workers.steps("directory", move || self.check().cloned());
         loop {
-            tokio::time::sleep(PAUSE).await;
-            match looks.next().await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            match checks.next().await {
                 Ok(None) => {}
                 Ok(Some(why)) => return why,
                 Err(error) => return format!("this node stopped: {error}"),
@@ -91,9 +92,9 @@ impl DirectoryCheck {
         }
     }
 
-    /// Takes a last look, and ends this node's use of the directory. Blocks until the disk has finished all its calls.
+    /// Runs a last check, and ends this node's use of the directory. Blocks until the disk has finished all its calls.
     pub fn close(&self) -> Result<(), String> {
-        let loss = self.look().cloned();
+        let loss = self.check().cloned();
         self.disk.close("this node has ended");
         self.disk.wait_for_calls();
         loss.map_or(Ok(()), Err)

@@ -15,22 +15,22 @@ use bellwether_store::Store;
 use bellwether_wal::Log;
 
 /// How often the size of the log is checked.
-const DISK_CHECK: Duration = Duration::from_secs(1);
-/// How often the free space is checked. The log and the table together must not write more than
+const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the free space is checked. The log and the database together must not write more than
 /// `min_free_bytes` in this time.
-const SPACE_CHECK: Duration = Duration::from_millis(100);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a node does not lead after its disk was nearly full. Free space can come and go
 /// quickly, and the leadership should not change each time.
 const DISK_LOW_FOR: Duration = Duration::from_secs(10);
 
 /// A disk that has finished no write for so long is stalled. Clients wait for a write up to 5 s.
-const STALLED: Duration = Duration::from_secs(1);
-/// For so long, another node must have had everything that a stalled disk has not. If all nodes share one slow
-/// disk, one of them is always the last.
-const OTHERS_DONE: Duration = Duration::from_millis(500);
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
+/// A stall counts as specific to this node once another node has had all its entries for this long. If all nodes
+/// share one slow disk, one of them is always the last.
+const PEER_AHEAD_THRESHOLD: Duration = Duration::from_millis(500);
 /// The shortest time between two lines in the log about a stalled disk.
-const STALL_LINES: Duration = Duration::from_secs(60);
+const STALL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct DiskSpace {
     pub config: Arc<Config>,
@@ -47,15 +47,15 @@ impl DiskSpace {
         self.disk.free_bytes().unwrap_or(u64::MAX).min(self.health.quota_left_bytes())
     }
 
-    /// Keeps the log below its maximum size. Also lets the last entries reach the table when there
+    /// Keeps the log below its maximum size. Also lets the last entries reach the database when there
     /// are no further writes.
     pub async fn limit_log(self: Arc<Self>) {
-        let most = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
-        let mut ticks = self.consensus.ticks(DISK_CHECK);
+        let max_bytes = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
+        let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             self.consensus.tell_durable();
-            if self.log.disk_bytes() > most {
+            if self.log.disk_bytes() > max_bytes {
                 self.consensus.trim_log().await;
             }
         }
@@ -64,7 +64,7 @@ impl DiskSpace {
     /// Refuses writes that grow the store while there is no space, and accepts them again by
     /// itself.
     pub async fn watch_space(self: Arc<Self>) {
-        let mut ticks = self.consensus.ticks(SPACE_CHECK);
+        let mut ticks = self.consensus.ticks(SPACE_CHECK_INTERVAL);
         let (mut was_low, mut was_full, mut last_low) = (false, false, None);
         loop {
             ticks.tick().await;
@@ -97,22 +97,22 @@ impl DiskSpace {
 
     /// Lets another node lead while this node's disk does not finish a write of the log, and others do.
     pub async fn watch_stalls(self: Arc<Self>) {
-        let mut ticks = self.consensus.ticks(SPACE_CHECK);
-        let (mut others_done_since, mut told) = (None::<Instant>, None::<Instant>);
+        let mut ticks = self.consensus.ticks(SPACE_CHECK_INTERVAL);
+        let (mut others_done_since, mut logged_at) = (None::<Instant>, None::<Instant>);
         loop {
             ticks.tick().await;
             let stalled_for = self.log.stalled_for();
-            let stalled = stalled_for >= STALLED;
-            if stalled && told.is_none_or(|at| at.elapsed() >= STALL_LINES) {
-                told = Some(Instant::now());
+            let stalled = stalled_for >= STALL_THRESHOLD;
+            if stalled && logged_at.is_none_or(|at| at.elapsed() >= STALL_LOG_INTERVAL) {
+                logged_at = Some(Instant::now());
                 tracing::error!(
-                    "the disk has not finished a write for {STALLED:?}. See what the kernel says about it (dmesg)"
+                    "the disk has not finished a write for {STALL_THRESHOLD:?}. See what the kernel says about it (dmesg)"
                 );
             }
-            // Earlier, the write may simply take its time.
-            let others_done = stalled_for >= STALLED - OTHERS_DONE && self.consensus.successor().is_some();
+            // Before that, the write may simply be slow.
+            let others_done = stalled_for >= STALL_THRESHOLD - PEER_AHEAD_THRESHOLD && self.consensus.successor().is_some();
             others_done_since = others_done.then(|| others_done_since.unwrap_or_else(Instant::now));
-            let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= OTHERS_DONE);
+            let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= PEER_AHEAD_THRESHOLD);
             self.consensus.set_condition(Condition::DiskStalled, stalled);
             self.consensus.set_condition(Condition::OnlyDiskStalled, only);
         }

@@ -1,6 +1,6 @@
 //! The time at which this node last sent a complete backup, in a file so that a restart does not forget it.
 //!
-//! The time is only advice. So the file is not synced, and a missing or damaged one means that no backup is known.
+//! The time is only advisory. So the file is not synced, and a missing or corrupt one means that no backup is known.
 
 use std::io;
 use std::sync::Arc;

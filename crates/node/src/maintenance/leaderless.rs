@@ -16,7 +16,7 @@ pub struct Leaderless(watch::Sender<bool>);
 impl Leaderless {
     /// Checks once per election timeout. A single check without a leader is not enough: opening a
     /// new stream costs a client more than a short wait.
-    pub async fn look_for_leader(self: Arc<Self>, consensus: Consensus) {
+    pub async fn monitor(self: Arc<Self>, consensus: Consensus) {
         let mut missed = 0;
         loop {
             missed = if consensus.summary().leader.is_some() { 0 } else { missed + 1 };

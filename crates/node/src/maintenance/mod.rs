@@ -3,7 +3,7 @@
 //! - [`disk`] and [`compaction`] limit the log and the history.
 //! - [`state_check`] compares the replicas' states and raises an alarm if they differ.
 //! - [`leaderless`] notices that there has been no leader for some time.
-//! - [`scrub`] looks for damage in the table, and [`directory_check`] for files that were taken away.
+//! - [`scrub`] looks for corruption in the database, and [`directory_check`] for files that were taken away.
 //! - [`last_backup`] remembers when this node last sent a backup.
 
 pub mod compaction;

@@ -4,7 +4,7 @@
 //! can serve such a read by ReadIndex (Ongaro's thesis, section 6.4):
 //!
 //! 1. The node asks the leader for the read index: the log index up to which entries are committed.
-//!    Reads that wait at the same time share the question (`rounds`).
+//!    Reads that wait at the same time share one request (`rounds`).
 //! 2. The leader confirms with a majority that it still leads, and answers.
 //! 3. The node waits until it has applied the log up to the read index. Then it reads its own
 //!    store.
@@ -35,12 +35,12 @@ pub use self::rounds::{ClusterReads, ReadIndex};
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until
 /// the node has recovered.
-const RECOVERY_WAIT: Duration = Duration::from_secs(2);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a read checks whether a starting node has found its cluster.
-const POLL: Duration = Duration::from_millis(5);
-/// The least time between two looks of a request that waits for a change. Many such requests must
-/// not take the processor from busy writers.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The minimum time between two polls of a request that waits for a change. Many such requests must
+/// not take CPU time from busy writers.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How fresh a read must be, and how long it may wait.
 #[derive(Clone, Copy, Debug)]
@@ -98,7 +98,7 @@ impl Reads {
     /// The rare waits are boxed: otherwise the future of every read would be as large as theirs.
     async fn wait_once(&self, options: ReadOptions) -> Result<()> {
         let ReadOptions { consistency, min_revision, timeout, .. } = options;
-        self.health.require_sound()?;
+        self.health.require_no_alarm()?;
         if consistency != Consistency::Stale {
             self.health.require_not_held()?;
         }
@@ -139,14 +139,14 @@ impl Reads {
     /// Waits until everything applied before a restart is applied again. Until then, a read could
     /// show an older state than before the restart. A node that has not read its log yet, or that
     /// starts with an empty directory, has the same problem. The wait ends at the request's
-    /// deadline, and at [`RECOVERY_WAIT`] after the start.
+    /// deadline, and at [`RECOVERY_TIMEOUT`] after the start.
     async fn wait_for_recovery(&self, deadline: Instant) -> Result<()> {
         let cluster = self.wait_for_cluster(deadline).await?;
         if cluster.may_serve() {
             return Ok(());
         }
         // A node connects, registers and hears its leader in about twenty round trips.
-        let until = deadline.min(cluster.joined + cluster.consensus.timing().allow(RECOVERY_WAIT, 20));
+        let until = deadline.min(cluster.joined + cluster.consensus.timing().allow(RECOVERY_TIMEOUT, 20));
         let recovered = tokio::time::timeout_at(until, cluster.consensus.recovered()).await;
         recovered.map_err(|_| Error::NotReady {
             why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; use ?consistency=stale to read it anyway".to_owned(),
@@ -154,10 +154,10 @@ impl Reads {
     }
 
     async fn wait_for_cluster(&self, deadline: Instant) -> Result<&ClusterReads> {
-        let until = deadline.min(Instant::now() + RECOVERY_WAIT);
+        let until = deadline.min(Instant::now() + RECOVERY_TIMEOUT);
         loop {
             match self.cluster() {
-                Err(_) if Instant::now() < until => tokio::time::sleep(POLL).await,
+                Err(_) if Instant::now() < until => tokio::time::sleep(POLL_INTERVAL).await,
                 result => return result,
             }
         }
@@ -214,28 +214,28 @@ impl Reads {
     /// or renewed before the call. Waits for a leader.
     pub async fn lease_clock_ms(&self, timeout: Duration) -> Result<u64> {
         retry_until_leader(timeout, |timeout| async move {
-            self.health.require_sound()?;
+            self.health.require_no_alarm()?;
             let clock_ms = self.wait_for_read_index(Instant::now() + timeout).await?;
-            // A renewal may have been applied after the leader's answer. The time must not be
+            // A renewal may have been applied after the leader's response. The time must not be
             // older than that renewal.
             Ok(clock_ms.max(self.store.lease_clock_ms()))
         })
         .await
     }
 
-    /// Calls `look` on this node's store now and after every change, until it returns a value. The
+    /// Calls `check` on this node's store now and after every change, until it returns a value. The
     /// caller sets the time limit.
-    pub async fn look_until<T>(&self, mut look: impl FnMut(&Store) -> Option<T>) -> Result<T> {
+    pub async fn poll_until<T>(&self, mut check: impl FnMut(&Store) -> Option<T>) -> Result<T> {
         let mut applied = self.cluster()?.consensus.watch_applied();
         loop {
-            let looked = Instant::now();
+            let polled_at = Instant::now();
             applied.mark_unchanged();
-            if let Some(seen) = look(&self.store) {
+            if let Some(seen) = check(&self.store) {
                 return Ok(seen);
             }
             let stopping = |_| Error::Stopping;
             applied.changed().await.map_err(stopping)?;
-            tokio::time::sleep_until(looked + LOOK_AGAIN).await;
+            tokio::time::sleep_until(polled_at + MIN_POLL_INTERVAL).await;
         }
     }
 }

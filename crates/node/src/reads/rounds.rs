@@ -1,7 +1,7 @@
 //! Gets the read index for linearizable reads. One round of confirmation serves all reads that wait.
 //!
 //! A round serves only reads that arrived before it began. Otherwise a read could miss a write that was acknowledged
-//! between the leader's answer and the read's arrival.
+//! between the leader's response and the read's arrival.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,13 +23,13 @@ use bellwether_raft::types::RaftVote;
 use bellwether_raft::{ConfirmError, Consensus};
 
 /// The next round gathers reads until the last one is answered, but at most for this time. On a LAN, rounds
-/// are then as large as the load allows. Over a long way they overlap, so that a read takes one round trip.
+/// are then as large as the load allows. With a high RTT they overlap, so that a read takes one round trip.
 const MAX_GATHER: Duration = Duration::from_millis(2);
-/// The most rounds at the same time. They last for a round trip of half a second.
+/// The most rounds at the same time. That is enough for an RTT of half a second.
 const MAX_ROUNDS: usize = 256;
 /// Pause before the next attempt of a leader that no quorum confirmed, but that still counts as the
 /// leader.
-const CONFIRM_AGAIN: Duration = Duration::from_millis(10);
+const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The reason why there is no read index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum ReadFailure {
     NoQuorum(String),
 }
 
-/// The leader's answer to a read.
+/// The leader's response to a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndex {
     /// The log index that must be applied before the read.
@@ -61,8 +61,8 @@ pub struct ClusterReads {
 }
 
 impl ClusterReads {
-    /// Also returns the task that confirms the rounds. `recovered`: the last run stopped cleanly, so the
-    /// table has everything that was applied.
+    /// Also returns the task that confirms the rounds. `recovered`: the last boot ended in a clean shutdown, so the
+    /// database has everything that was applied.
     pub fn new(
         consensus: Consensus,
         clock: LeaseClock,
@@ -196,7 +196,7 @@ async fn ask_leader(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
             // Two connections may break at the same time. Within the lease it becomes clear whether
             // there is a quorum.
             Err(ConfirmError::NoQuorum) if consensus.role() == Role::Leader => {
-                tokio::time::sleep(CONFIRM_AGAIN).await;
+                tokio::time::sleep(CONFIRM_RETRY_INTERVAL).await;
             }
             Err(error) => return Err(ReadFailure::NoQuorum(error.to_string())),
         }

@@ -4,7 +4,7 @@
 //! If the file cannot be written, lines wait in memory up to [`MAX_WAITING_BYTES`]. Further records are dropped, but
 //! never silently: the node logs an error and counts them, and the file later gets a `lost` record in their place.
 //!
-//! Each record has the next sequence number, and each run is enclosed by `start` and `stop`. So a reader also notices
+//! Each record has the next sequence number, and each boot is enclosed by `start` and `stop`. So a reader also notices
 //! the gaps that the node cannot report: after a crash, or when logrotate truncates the file.
 
 use std::io::{self, Write};
@@ -42,7 +42,7 @@ struct Mark {
 }
 
 /// The records that are not in the file yet.
-struct Waiting {
+struct PendingRecords {
     node: MemberName,
     clock: Arc<dyn Clock>,
     lines: Vec<u8>,
@@ -60,7 +60,7 @@ struct Waiting {
     writing_since: Option<Instant>,
 }
 
-impl Waiting {
+impl PendingRecords {
     /// Adds the line, or counts it as lost. `object` is a JSON object with at least one field.
     fn add(&mut self, object: &[u8]) {
         // After a drop, nothing is added before the `lost` record, which therefore marks the place of the gap.
@@ -106,7 +106,7 @@ fn json(record: &impl Serialize) -> Vec<u8> {
 /// The worker's part: moves lines from memory to the file.
 struct Writer {
     file: LineFile,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PendingRecords>>,
     /// The lines that were taken from `waiting`. They stay here while the file cannot be written.
     taken: Vec<u8>,
 }
@@ -146,10 +146,10 @@ impl Writer {
 }
 
 pub struct AuditLog {
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PendingRecords>>,
     writer: Steps<()>,
     /// Changes that have begun and have no record yet.
-    under_way: AtomicU64,
+    in_flight: AtomicU64,
 }
 
 impl AuditLog {
@@ -161,7 +161,7 @@ impl AuditLog {
             )
         };
         let file = LineFile::open(path).map_err(advice)?;
-        let mut waiting = Waiting {
+        let mut waiting = PendingRecords {
             node: node.clone(),
             clock: world.clock.clone(),
             lines: Vec::new(),
@@ -182,12 +182,12 @@ impl AuditLog {
             writer.write();
         }
         let writer = world.workers.steps("audit", move || writer.write());
-        Ok(Self { waiting, writer, under_way: AtomicU64::new(0) })
+        Ok(Self { waiting, writer, in_flight: AtomicU64::new(0) })
     }
 
     /// Counts a request that has a subject, until [`AuditLog::note`] gets it.
     pub fn expect_record(&self) {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn note(&self, finished: &Finished<'_>) {
@@ -202,7 +202,7 @@ impl AuditLog {
             }
         }
         if finished.request.subject.is_some() {
-            self.under_way.fetch_sub(1, Ordering::Relaxed);
+            self.in_flight.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -237,11 +237,12 @@ impl AuditLog {
         waiting_bytes()
     }
 
-    /// Ends the run. The records of requests that are still under way would come too late, so they count as lost.
+    /// Writes the `stop` record. The records of requests that are still under way would come too late, so they
+    /// count as lost.
     pub async fn close(&self) {
         {
             let mut waiting = self.waiting.lock();
-            waiting.unreported += self.under_way.load(Ordering::Relaxed);
+            waiting.unreported += self.in_flight.load(Ordering::Relaxed);
             waiting.report_gap();
             waiting.mark("stop", None);
         }

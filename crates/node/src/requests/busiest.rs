@@ -26,7 +26,7 @@ const ROWS: usize = 64;
 /// The sampling error of a busy name is then a few percent.
 const SAMPLES_PER_STEP: u64 = 128;
 /// People do not read more rows than this.
-const REPORTED: usize = 20;
+const MAX_REPORTED_ROWS: usize = 20;
 /// The bits of [`Summary::sampling`] that hold the step.
 const STEP_BITS: u32 = 8;
 
@@ -108,7 +108,7 @@ impl<N: Copy + Ord> Table<N> {
         tables.flat_map(|table| &table.0).for_each(|row| sums.entry(row.name).or_default().add(row.load));
         let mut sums: Vec<_> = sums.into_iter().collect();
         sums.sort_by_key(|(_, load)| std::cmp::Reverse(load.requests()));
-        sums.into_iter().take(REPORTED)
+        sums.into_iter().take(MAX_REPORTED_ROWS)
     }
 }
 
@@ -149,10 +149,10 @@ impl Summary {
         let sampling = self.sampling.load(Ordering::Relaxed);
         let step = if sampling >> STEP_BITS == age.as_secs() { sampling % (1 << STEP_BITS) } else { 0 };
 
-        // The clock's nanoseconds serve as dice, so threads share no counter. The multiplication (Fibonacci hashing)
-        // moves their variation into the highest bits.
-        let dice = u64::from(age.subsec_nanos()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        if u64::from(dice.leading_ones()) >= step {
+        // The clock's nanoseconds serve as random numbers, so threads share no counter. The multiplication
+        // (Fibonacci hashing) moves their variation into the highest bits.
+        let random = u64::from(age.subsec_nanos()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        if u64::from(random.leading_ones()) >= step {
             self.count(finished, age.as_secs(), 1 << step.min(u64::from(u32::BITS - 1)));
         }
     }

@@ -1,4 +1,4 @@
-//! Tells operators what clients do: who is busiest, which requests are slow, and who changed a key.
+//! Reports client activity to operators: the busiest clients, slow requests, and the author of each change.
 //!
 //! Every protocol reaches the node through a session, so the session describes each request once, as a [`Finished`].
 //! [`Requests::note`] hands that description to three consumers:
@@ -41,7 +41,7 @@ pub use self::text::Excerpt;
 
 /// How often the audit log is written. A killed process loses the records of this time, and a busy node writes some
 /// hundred kilobytes at once.
-const WRITE_EVERY: Duration = Duration::from_millis(100);
+const AUDIT_FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request that has ended, with or without a response.
 pub struct Finished<'a> {
@@ -147,7 +147,8 @@ impl Finished<'_> {
     }
 }
 
-/// Whether the caller lacks a login or a permission. The other kinds of [`Unauthorized`] are mistakes in managing users.
+/// Whether the caller lacks a login or a permission. The other kinds of [`Unauthorized`] are mistakes in managing
+/// users.
 pub fn is_denial(error: &Error) -> bool {
     use Unauthorized::{AuthenticationFailed, InvalidToken, PermissionDenied, UserChanged, UserEmpty};
     matches!(
@@ -251,14 +252,14 @@ impl Requests {
     }
 
     /// Reports the slow requests that were left out. Never returns.
-    pub async fn keep_reporting(self: Arc<Self>) {
-        self.slow.keep_reporting().await;
+    pub async fn run_slow_log(self: Arc<Self>) {
+        self.slow.run().await;
     }
 
     /// Writes the audit log, for as long as the node runs.
-    pub async fn keep_writing(self: Arc<Self>) {
+    pub async fn run_audit_log(self: Arc<Self>) {
         let Some(audit) = &self.audit else { return };
-        let mut ticks = tokio::time::interval(WRITE_EVERY);
+        let mut ticks = tokio::time::interval(AUDIT_FLUSH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

@@ -22,7 +22,7 @@ const LINES_PER_PERIOD: u64 = 5;
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// The logged requests that the web console shows.
-const KEPT: usize = 20;
+const MAX_RECENT_REQUESTS: usize = 20;
 
 #[derive(Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -81,7 +81,7 @@ impl SlowLog {
             outcome: finished.verdict(),
         };
         let mut latest = self.latest.lock();
-        latest.truncate(KEPT - 1);
+        latest.truncate(MAX_RECENT_REQUESTS - 1);
         latest.push_front((finished.ended, request));
     }
 
@@ -93,7 +93,7 @@ impl SlowLog {
         self.latest.lock().iter().map(with_age).collect()
     }
 
-    pub async fn keep_reporting(&self) {
+    pub async fn run(&self) {
         let mut ticks = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -114,7 +114,7 @@ impl SlowLog {
 
 fn log(finished: &Finished<'_>) {
     let request = finished.request;
-    // A request that failed in its first stage, or got no answer, has only a reason.
+    // A request that failed in its first stage, or got no response, has only a reason.
     let stages = request.waited.map(|waited| (ms(waited - request.began), ms(finished.ended - waited)));
     let is_write = matches!(request.kind, Kind::Write | Kind::Renewal);
     let (queue_ms, commit_ms) = stages.filter(|_| is_write).unzip();

@@ -44,7 +44,7 @@ fn is_harmful(c: char) -> bool {
 }
 
 /// Writes harmful characters and invalid UTF-8 as `\xNN` for each byte, and doubles backslashes. Different keys
-/// therefore have different texts.
+/// therefore have different strings.
 pub fn escaped(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes)
         && !text.contains(|c| c == '\\' || is_harmful(c))

@@ -171,7 +171,7 @@ impl Session {
         self.may(Access::Login)
     }
 
-    /// For a protocol that judges a request before it parses it. It reports a denial with [`Session::note_denial`].
+    /// For a protocol that authorizes a request before it parses it. It reports a denial with [`Session::note_denial`].
     pub fn require_login(&self) -> Result<()> {
         self.check(Access::Login).map(drop)
     }
@@ -204,7 +204,7 @@ impl<'a> Tracked<&'a Session> {
     /// Returns the result of `read`, at the revision `at`, if the caller has the permission `access`. The
     /// permission is checked again after the read, because users or permissions may have changed in the
     /// meantime.
-    pub fn look<T>(
+    pub fn read_authorized<T>(
         &mut self,
         access: Access<'_>,
         at: Option<Revision>,

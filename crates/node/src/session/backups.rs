@@ -21,9 +21,9 @@ use bellwether_store::{Access, BackupSource, ChangePage, HistoryReader, Pace, Pa
 
 use super::{Caller, ReadOptions, Session};
 
-/// How long a backup can be resumed after its end or after the connection broke. Until then, the
-/// table keeps the data that the backup needs.
-const KEPT: Duration = Duration::from_secs(60);
+/// How long a backup can be resumed after its end or after the connection broke. Until then, the database keeps the
+/// data that the backup needs.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes go before backups. Before each part, a backup pauses for this time per write that was
 /// done since the last part, but at most for `MAX_PAUSE`. So it finishes even under many writes.
@@ -31,13 +31,13 @@ const PAUSE_PER_WRITE: Duration = Duration::from_micros(500);
 const MAX_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the changes after a page are kept from compaction. A continuous backup asks again within a second.
-const POSITION_KEPT: Duration = Duration::from_secs(5);
+const POSITION_TTL: Duration = Duration::from_secs(5);
 /// A page of changes ends after this many bytes, and is read in steps that take some hundred microseconds.
 const PAGE_BYTES: usize = 4 << 20;
 const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
 
 /// The audit log gets one of the requests of a continuous backup in this time. All of them would bury the rest.
-const AUDITED_EVERY: Duration = Duration::from_mins(1);
+const AUDIT_INTERVAL: Duration = Duration::from_mins(1);
 
 type Follower = (Caller, Option<IpAddr>);
 /// Readers at both ends of a page. The next request begins at the first one if the page has not arrived.
@@ -81,7 +81,7 @@ impl Backups {
         known.retain(|_, position| position.strong_count() > 0);
         known.extend(revisions.map(|revision| (revision, Arc::downgrade(&position))));
         tokio::spawn(async move {
-            tokio::time::sleep(POSITION_KEPT).await;
+            tokio::time::sleep(POSITION_TTL).await;
             drop(position);
         });
     }
@@ -89,7 +89,7 @@ impl Backups {
     fn is_audit_due(&self, follower: Follower) -> bool {
         let mut last = self.audited.lock();
         let is_known =
-            last.as_ref().is_some_and(|(known, at)| *known == follower && at.elapsed() < AUDITED_EVERY);
+            last.as_ref().is_some_and(|(known, at)| *known == follower && at.elapsed() < AUDIT_INTERVAL);
         if !is_known {
             *last = Some((follower, Instant::now()));
         }
@@ -128,7 +128,7 @@ pub struct BackupParts {
     session: Session,
     /// The store's newest revision when the last part was requested.
     newest: Revision,
-    _on_its_way: oneshot::Sender<()>,
+    _in_progress: oneshot::Sender<()>,
 }
 
 impl BackupParts {
@@ -224,12 +224,12 @@ impl Session {
                 (source, Rest { tag, from: 0 })
             }
         };
-        let (on_its_way, ended) = oneshot::channel();
+        let (in_progress, ended) = oneshot::channel();
         let (kept, is_possibly_stale) = (source.clone(), source.is_possibly_stale);
         tokio::spawn(async move {
             // The sender sends nothing. It is dropped together with the backup.
             let _ = ended.await;
-            tokio::time::sleep(KEPT).await;
+            tokio::time::sleep(RESUME_TIMEOUT).await;
             drop(kept);
         });
         let workers = &node.world.workers;
@@ -253,12 +253,12 @@ impl Session {
             steps: workers.steps_in_background("backup", move || backup.next_chunk()),
             session: self.clone(),
             newest: node.store.revision(),
-            _on_its_way: on_its_way,
+            _in_progress: in_progress,
         })
     }
 }
 
-/// Another node may have what this one cannot read.
+/// Maps an I/O error to a read error, because another node may still be able to serve the backup.
 fn failed(error: io::Error) -> Error {
     ReadError::from(error).at(None)
 }

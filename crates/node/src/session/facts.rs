@@ -1,4 +1,4 @@
-//! The facts from which `bellwether doctor`, the page and some metrics are made.
+//! The facts from which `bellwether doctor`, the web console and some metrics are made.
 //!
 //! Operators need them most when the cluster is broken, so only a probe waits for another member, for the core, or
 //! for a write to the disk, and it does so for a few seconds at most.
@@ -20,7 +20,7 @@ use bellwether_store::Access;
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
 use crate::membership::changes::MemberStatus;
-use crate::peers::{CERTIFICATE_MUST_NAME, LEADS_ELSEWHERE, NO_CLUSTER_YET};
+use crate::peers::{CERTIFICATE_MUST_NAME, WRONG_MEMBER, NO_CLUSTER_YET};
 use crate::vitals::{ClusterEvent, Point};
 
 /// A follower that has not answered its leader for this time, and for two election timeouts, is silent. On a busy
@@ -33,7 +33,7 @@ impl Session {
     /// With authentication on, the caller must have logged in.
     pub fn facts(&self) -> Result<Facts> {
         self.authorize("facts", Access::Login)?;
-        let has_repaired_table = self.node().directory.has_damaged_table();
+        let has_repaired_table = self.node().directory.has_corrupt_database();
         let mut facts = Facts { has_repaired_table, ..self.measurements() };
         // A caller who may not see the clients still gets the other facts.
         if self.may(Access::Root) {
@@ -230,7 +230,7 @@ impl Session {
         facts.restarts = vitals.restarts_of(member.id);
         facts.loses_large_packets = lost.contains(&member.id);
         if let Some(peer) = self.running().and_then(|running| running.consensus.peer(member.id)) {
-            // Read before the failure, which an answer in between then clears.
+            // Read before the failure, which a response in between then clears.
             let may_be_new = !peer.health().has_answered()
                 && peer.health().failing_for().is_none_or(|time| time < MIN_SILENCE);
             facts.failure = peer.health().failure();
@@ -241,7 +241,8 @@ impl Session {
             facts.late_pings = peer.health().late_pings();
             facts.clock_ahead_ms = peer.health().clock_ahead_ms();
 
-            // A follower may notice another's crash before the leader does, or its return after it. That is no cut.
+            // A follower may notice another's crash before the leader does, or its return after it. That is not a
+            // partition.
             let is_third_party = view.role != Role::Leader && view.leader.is_some_and(|id| id != member.id);
             if is_third_party && peer.health().failing_for().is_some_and(|time| time < MIN_SILENCE) {
                 facts.silent = false;
@@ -286,7 +287,7 @@ impl Session {
     }
 }
 
-/// A leader judges by its heartbeats. Other nodes send only pings, and a failed call may be from long ago.
+/// A leader decides by its heartbeats. Other nodes send only pings, and a failed call may be from long ago.
 pub(crate) fn is_silent(member: &MemberView, role: Role, election_timeout: Duration) -> bool {
     let is_lost = member.round_trip.is_none() && member.unreachable;
     let misses_heartbeats = match member.answered_ago {
@@ -296,13 +297,13 @@ pub(crate) fn is_silent(member: &MemberView, role: Role, election_timeout: Durat
     !member.has_started() || is_lost || (role == Role::Leader && misses_heartbeats)
 }
 
-/// Tells a refusal from silence. The failure is a string, because it may come from the other member.
+/// Distinguishes a refusal from a missing response. The failure is a string, because it may come from the other member.
 fn refusal_in(failure: &str) -> Option<Refusal> {
     let phrases = [
         (secret::OTHER_SECRET, Refusal::OtherSecret),
         (secret::NO_SECRET, Refusal::NoSecret),
         (NO_CLUSTER_YET, Refusal::NoData),
-        (LEADS_ELSEWHERE, Refusal::OtherMember),
+        (WRONG_MEMBER, Refusal::OtherMember),
         (CERTIFICATE_MUST_NAME, Refusal::Certificate),
     ];
     let named = phrases.into_iter().find(|(phrase, _)| failure.contains(phrase)).map(|(_, refusal)| refusal);

@@ -1,4 +1,4 @@
-//! Idempotency keys: a caller that got no answer can repeat its write safely. The key goes into the log
+//! Idempotency keys: a caller that got no response can repeat its write safely. The key goes into the log
 //! with the command, and apply recognizes a repetition.
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use bellwether_base::proto::log::{self, Idempotency};
 use super::{Caller, Session};
 
 /// The length of a key, in characters.
-const MOST_CHARACTERS: usize = 255;
-/// The log has the beginnings of hashes, of this many bytes.
+const MAX_KEY_LENGTH: usize = 255;
+/// Hashes in the log are truncated to this many bytes.
 const HASH_BYTES: usize = 16;
 
 /// A key that a caller has chosen for one write.
@@ -24,9 +24,9 @@ impl IdempotencyKey {
     /// The error says which keys are valid.
     pub fn new(key: &str) -> Result<Self> {
         let is_visible = key.bytes().all(|byte| byte.is_ascii_graphic());
-        if key.is_empty() || key.len() > MOST_CHARACTERS || !is_visible {
+        if key.is_empty() || key.len() > MAX_KEY_LENGTH || !is_visible {
             return Err(Error::Invalid(format!(
-                "an idempotency key has 1 to {MOST_CHARACTERS} visible ASCII characters, for example a UUID"
+                "an idempotency key has 1 to {MAX_KEY_LENGTH} visible ASCII characters, for example a UUID"
             )));
         }
         Ok(Self(key.into()))
@@ -47,7 +47,7 @@ impl IdempotencyKey {
 
 impl Session {
     /// Returns the same session for one write that has this key. If the write is repeated with the same
-    /// key, on any node and within an hour, it takes effect once, and both requests get the answer to the
+    /// key, on any node and within an hour, it takes effect once, and both requests get the response to the
     /// first one.
     ///
     /// Other errors than those of the write itself say nothing about an earlier request with the same

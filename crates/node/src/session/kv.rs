@@ -142,7 +142,7 @@ impl Session {
         let mut tracked = self.track("get", Kind::Read, Some(key));
         let found = tracked.readable(options).await.and_then(|()| {
             self.metrics().counts.ranges.inc();
-            tracked.look(Access::ReadKey(key), at, |store| store.get(key, at))
+            tracked.read_authorized(Access::ReadKey(key), at, |store| store.get(key, at))
         });
         tracked.finish_with(found)
     }
@@ -155,7 +155,7 @@ impl Session {
             self.track(if is_one { "get" } else { "range" }, Kind::Read, Some(start_of(&range)));
         let read = tracked.readable(options).await.and_then(|()| {
             self.metrics().counts.ranges.inc();
-            tracked.look(Access::Read(&range), at, |store| store.begin_range(query))
+            tracked.read_authorized(Access::Read(&range), at, |store| store.begin_range(query))
         });
         match read {
             // Most of the time of a long range is still to come.
@@ -169,7 +169,7 @@ impl Session {
     pub async fn changes(&self, range: KeyRange, after: Revision, options: ReadOptions) -> Result<Changes> {
         let mut tracked = self.track("changes", Kind::Read, Some(start_of(&range)));
         let reader = tracked.readable(options).await.and_then(|()| {
-            tracked.look(Access::Read(&range), Some(after), |store| store.follow_after(after))
+            tracked.read_authorized(Access::Read(&range), Some(after), |store| store.follow_after(after))
         });
         Ok(Changes { reader: tracked.finish_with(reader)?, range })
     }
@@ -198,7 +198,7 @@ impl Session {
             let step =
                 PageLimit { rows: HISTORY_STEP.rows.min(limit - history.versions.len()), ..HISTORY_STEP };
             let page =
-                tracked.look(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
+                tracked.read_authorized(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
             let size = |version: &KeyVersion| version.kv.as_ref().map_or(0, |kv| kv.value.len());
             bytes += page.versions.iter().map(size).sum::<usize>();
             before = page.versions.last().map(|last| last.revision);

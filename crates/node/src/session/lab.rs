@@ -1,5 +1,5 @@
-//! The laboratory, for nodes started with `--lab`: a bad network, a failing disk, a wrong clock,
-//! silent damage and stalls, all on demand.
+//! The lab, for nodes started with `--lab`: a bad network, a failing disk, a wrong clock,
+//! silent corruption and stalls, all on demand.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub use bellwether_raft::network::faults::{Counts, Rules};
 const CAMPAIGN_POLLS: usize = 400;
 const CAMPAIGN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The faults that can be switched on at a node in the laboratory.
+/// The faults that can be switched on at a node in the lab.
 pub struct Lab<'a>(&'a Shared);
 
 /// One direction of a link: the rules for its messages, and counts of what happened to them.
@@ -51,7 +51,7 @@ fn link_state(peer: MemberName, link: &Link) -> LinkState {
 }
 
 impl Session {
-    /// Returns the laboratory for the role `root`. `None`: the node was started without `--lab`.
+    /// Returns the lab for the role `root`. `None`: the node was started without `--lab`.
     pub fn lab(&self) -> Result<Option<Lab<'_>>> {
         let node = self.authorize("lab", Access::Root)?;
         Ok(self.config().lab.then_some(Lab(node)))
@@ -105,11 +105,11 @@ impl Lab<'_> {
         tracing::info!(ahead_ms, "Lab: the clock jumps");
     }
 
-    /// Flips one bit of the key's value, only in this node's table. Fails with `NotFound` if the
+    /// Flips one bit of the key's value, only in this node's database. Fails with `NotFound` if the
     /// key is missing.
     pub async fn damage(&self, key: &str) -> io::Result<()> {
         self.0.store.damage(Bytes::copy_from_slice(key.as_bytes())).await?;
-        tracing::info!("Lab: a bit of {key:?} is flipped in this node's table");
+        tracing::info!("Lab: a bit of {key:?} is flipped in this node's database");
         Ok(())
     }
 

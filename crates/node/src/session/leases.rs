@@ -17,11 +17,11 @@ use super::{ReadOptions, Session, WriteOptions, Written};
 
 const MS_PER_SECOND: u64 = 1000;
 /// Leases, or keys of one lease, that are read in one step. A step takes some ten microseconds.
-const AT_ONCE: usize = 1000;
-/// A renewal is tried again after this many election timeouts without an answer.
+const ITEMS_PER_STEP: usize = 1000;
+/// A renewal is tried again after this many election timeouts without a response.
 const RENEWAL_TIMEOUTS: u32 = 2;
 /// Pause before the next attempt: an overloaded leader refuses at once.
-const RENEWAL_PAUSE: Duration = Duration::from_millis(50);
+const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of a lease.
 #[derive(Clone, Debug)]
@@ -77,7 +77,7 @@ impl Session {
         self.write(Op::LeaseRevoke(LeaseRevoke { id }), None, options).await
     }
 
-    /// Gives the lease its whole time again. Returns that time in seconds.
+    /// Resets the lease to its full TTL. Returns that TTL in seconds.
     ///
     /// If the leader does not answer or is busy, the renewal is tried again, perhaps by then with
     /// another leader. A renewal is the only write that is repeated although the first one may have
@@ -98,7 +98,7 @@ impl Session {
             match renewing.await.and_then(Written::applied) {
                 Ok((Granted { ttl_s, .. }, _)) => return Ok(ttl_s),
                 Err(error) if attempt == left || !error.is_temporary() => return Err(error),
-                Err(_) => tokio::time::sleep(RENEWAL_PAUSE).await,
+                Err(_) => tokio::time::sleep(RENEWAL_RETRY_INTERVAL).await,
             }
         }
     }
@@ -132,9 +132,9 @@ impl Session {
     async fn keys_of_lease(&self, id: i64, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut keys: Vec<Bytes> = Vec::new();
         loop {
-            let some = self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), AT_ONCE);
+            let some = self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), ITEMS_PER_STEP);
             self.may_read_each(&some)?;
-            let are_last = some.len() < AT_ONCE;
+            let are_last = some.len() < ITEMS_PER_STEP;
             keys.extend(some);
             if are_last {
                 return Ok(keys);
@@ -158,7 +158,7 @@ impl Session {
         let revision = store.revision();
         let (mut ids, mut last) = (Vec::new(), None);
         loop {
-            let some = store.leases_by_deadline(last, AT_ONCE);
+            let some = store.leases_by_deadline(last, ITEMS_PER_STEP);
             last = some.last().copied();
             if !sees_all {
                 // As in etcd: a caller who may not read the keys of some lease gets no list at all.
@@ -167,7 +167,7 @@ impl Session {
                 }
             }
             ids.extend(some.iter().map(|(id, _)| *id));
-            if some.len() < AT_ONCE {
+            if some.len() < ITEMS_PER_STEP {
                 return Ok((revision, ids));
             }
             pace.next_step().await;

@@ -29,11 +29,11 @@ use super::tokens::{KEY_BYTES, Proof, Tokens};
 use super::{Caller, ReadOptions, Session};
 
 /// The most logins that a member remembers. Other credentials are checked again in full.
-const MAX_KNOWN: usize = 10_000;
+const MAX_CACHED_LOGINS: usize = 10_000;
 const SALT_BYTES: usize = 16;
 /// How long the last token of a connection is accepted without another check, unless users or
 /// permissions change.
-const BELIEVED_MS: u64 = 1_000;
+const TOKEN_CACHE_TTL_MS: u64 = 1_000;
 
 /// The credentials that a request carries.
 #[derive(Clone, Copy)]
@@ -72,10 +72,10 @@ pub fn hash_of(password: &str) -> Result<String> {
     Ok(argon2.hash_password(password.as_bytes(), &salt).map_err(failed)?.to_string())
 }
 
-/// Whether the password belongs to this hash. The hash is empty for a missing user and for a user
+/// Whether the password matches this hash. The hash is empty for a missing user and for a user
 /// without a password. The check then takes as long as any other, so a client cannot find out which
 /// users exist.
-fn fits(password: &str, hash: &str) -> bool {
+fn password_matches(password: &str, hash: &str) -> bool {
     if hash.is_empty() {
         let _ = hash_of(password);
         return false;
@@ -95,7 +95,7 @@ impl Logins {
             clock: world.clock.clone(),
             workers: world.workers.clone(),
             tokens: Tokens { ttl: config.auth_token_ttl, jwt: world.security.tokens.clone() },
-            known: Cache::new(MAX_KNOWN),
+            known: Cache::new(MAX_CACHED_LOGINS),
             throttle: LoginThrottle::default(),
             key: random::bytes(),
         }
@@ -119,7 +119,7 @@ impl Logins {
         // A fleet has one password, which is compared once. This check comes after the wait, so that it does not let a
         // guesser try passwords faster.
         let digest = Credentials::Password { name, password }.digest(&self.key);
-        if self.remembered(&digest, &users).is_some_and(|known| *known.name == *name) {
+        if self.cached_login(&digest, &users).is_some_and(|known| *known.name == *name) {
             return Ok(begin());
         }
 
@@ -133,7 +133,7 @@ impl Logins {
         Ok(begin())
     }
 
-    /// Compares a password with a hash. If it fits, the login is remembered before the next client has its turn.
+    /// Compares a password with a hash. If it matches, the login is remembered before the next client has its turn.
     async fn compare(
         self: Arc<Self>,
         turn: Turn,
@@ -141,20 +141,20 @@ impl Logins {
         (password, hash): (String, String),
         from: Option<IpAddr>,
     ) -> Result<bool> {
-        let job = move || fits(&password, &hash);
+        let job = move || password_matches(&password, &hash);
         let compared = match turn.is_guesser {
             true => self.workers.run_in_background("password", job).await,
             false => self.workers.run("password", job).await,
         };
-        let fits = compared.map_err(|error| Error::Failed { why: error.to_string() })?;
-        if fits {
+        let is_match = compared.map_err(|error| Error::Failed { why: error.to_string() })?;
+        if is_match {
             self.known.insert(digest, Arc::new(login));
         } else {
             self.throttle.note(&login.name, from, self.clock.now_ms());
             tracing::warn!(user = &*login.name, from = from.map(tracing::field::display), "Login failed");
             tokio::time::sleep(turn.pause).await;
         }
-        Ok(fits)
+        Ok(is_match)
     }
 
     /// Returns the login for this token, if the token is valid.
@@ -167,9 +167,9 @@ impl Logins {
         Login { name: name.into(), revision, proof, used_ms: AtomicU64::new(self.clock.now_ms()) }
     }
 
-    /// A login that is known, and still good. One from before the user's last change is not: the same password
-    /// may have been set again.
-    fn remembered(&self, digest: &[u8; KEY_BYTES], users: &Users) -> Option<Arc<Login>> {
+    /// Returns a cached login if it is still valid. One from before the user's last change is invalid, because the
+    /// same password may have been set again.
+    fn cached_login(&self, digest: &[u8; KEY_BYTES], users: &Users) -> Option<Arc<Login>> {
         let login = self.known.get(digest)?;
         let (used_ms, now_ms) = (login.used_ms.load(Ordering::Relaxed), self.clock.now_ms());
         let is_current = users.user(&login.name).is_some_and(|user| login.revision >= user.since);
@@ -207,13 +207,13 @@ impl Session {
         logins.tokens.renew(token, &logins.store.users(), logins.clock.now_ms())
     }
 
-    /// Returns a session for a token that this connection has shown within `BELIEVED_MS`.
+    /// Returns a session for a token that this connection has shown within `TOKEN_CACHE_TTL_MS`.
     pub fn identified_before(&self, token: &[u8]) -> Option<Session> {
         let logins = &self.node().logins;
         let known = self.remote.as_ref()?.token.lock();
         let known = known.as_ref().filter(|known| {
             known.seen_at == logins.store.auth_revision()
-                && known.seen_ms.abs_diff(logins.clock.now_ms()) < BELIEVED_MS
+                && known.seen_ms.abs_diff(logins.clock.now_ms()) < TOKEN_CACHE_TTL_MS
                 && constant_time_eq(&known.token, token)
         })?;
         Some(self.of(Caller::User { name: known.user.clone(), revision: known.revision }))
@@ -251,7 +251,7 @@ impl Session {
         let seen_at = store.auth_revision();
         let users = store.users();
         let digest = credentials.digest(&logins.key);
-        let login = match logins.remembered(&digest, &users) {
+        let login = match logins.cached_login(&digest, &users) {
             Some(login) => login,
             None => {
                 let login = Arc::new(match credentials {
@@ -301,9 +301,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_fits_its_own_hash_alone() {
+    fn a_password_matches_only_its_own_hash() {
         let hash = hash_of("secret").expect("hashed");
         assert!(hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{hash}");
-        assert!(fits("secret", &hash) && !fits("Secret", &hash) && !fits("", ""));
+        assert!(password_matches("secret", &hash) && !password_matches("Secret", &hash) && !password_matches("", ""));
     }
 }

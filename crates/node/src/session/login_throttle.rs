@@ -6,7 +6,7 @@
 //! - `guessed_users`: other clients, for a user with a wrong password lately;
 //! - `everybody`: all other clients.
 //!
-//! After a wrong password, the answer is delayed, and the next client of that queue waits for that
+//! After a wrong password, the response is delayed, and the next client of that queue waits for that
 //! long. So a guesser is slow and uses only a part of one core. Its passwords are also compared with low
 //! priority, but those of the other queues are not: on a busy machine, an honest login would time out.
 //!
@@ -28,7 +28,7 @@ use bellwether_base::error::{Error, Result};
 const MAX_GUESSED: usize = 10_000;
 /// How long a wrong password counts against its address and its user, in milliseconds.
 const GUESSING_MS: u64 = 60_000;
-/// Delay of the answer to a wrong password. The next client in the queue waits for it, too.
+/// Delay of the response to a wrong password. The next client in the queue waits for it, too.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The delay in the queue for everybody, where innocent clients wait behind the first wrong
 /// password.
@@ -59,7 +59,7 @@ struct Queue {
 /// The right to compare a password. The next client of the queue waits until it is dropped.
 pub struct Turn {
     _permit: OwnedSemaphorePermit,
-    /// Delay of the answer if the password is wrong.
+    /// Delay of the response if the password is wrong.
     pub pause: Duration,
     /// Whether the client's address sent a wrong password lately.
     pub is_guesser: bool,
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn who_guesses_stands_in_another_line_than_who_is_guessed_at() {
+    fn a_guesser_and_the_targeted_user_wait_in_different_queues() {
         let throttle = LoginThrottle::default();
         let (guesser, other) = (address("2001:db8::1"), address("10.0.0.1"));
         throttle.note("alice", guesser, 5);
@@ -163,7 +163,7 @@ mod tests {
     /// Many guesses arrive at once and wait in the queue for everybody. When the first one turns
     /// out to be wrong, the others must move.
     #[tokio::test]
-    async fn who_guesses_leaves_the_line_of_the_others() {
+    async fn a_waiting_guesser_moves_out_of_the_shared_queue() {
         let (throttle, guesser) = (LoginThrottle::default(), address("10.0.0.1"));
         let first = throttle.turn("alice", guesser, &SystemClock).await.expect("a turn");
         let mut next = pin!(throttle.turn("bob", guesser, &SystemClock));

@@ -20,7 +20,7 @@ use super::{Session, WriteOptions, Written};
 
 /// The core thread counts as stuck after this time without running. Its disk may not answer, or a
 /// computation takes too long.
-const CORE_SILENCE: Duration = Duration::from_secs(2);
+const CORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Returns the ids of the cluster and of this node. `None`: the node has no cluster yet.
@@ -59,7 +59,7 @@ impl Session {
         tracked.finish_with(adopted)
     }
 
-    /// The size that the table's file would have without compression. etcd's tools compare it with the quota, and
+    /// The size that the database file would have without compression. etcd's tools compare it with the quota, and
     /// with the size of the rows, which both count bytes before compression.
     pub fn uncompressed_disk_bytes(&self) -> u64 {
         self.stats().disk_bytes + self.store().saved_bytes()
@@ -103,7 +103,7 @@ impl Session {
         }
     }
 
-    /// Shrinks this node's table file to the size of its contents. The node also does this by
+    /// Shrinks this node's database file to the size of its contents. The node also does this by
     /// itself after large deletions.
     pub async fn shrink(&self) -> Result<()> {
         let node = self.authorize("defragment", Access::Root)?;
@@ -154,7 +154,7 @@ impl Session {
         written
     }
 
-    /// Hands the leadership to another voter and returns the new leader. `None`: to the first voter
+    /// Transfers leadership to another voter and returns the new leader. `None`: to the first voter
     /// that answers. Works only on the leader.
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
         let mut tracked = self.track_long("leader-move", Kind::Write);
@@ -213,9 +213,9 @@ impl Session {
             return Err(Error::Failed { why });
         }
         let core = self.node().world.threads.core();
-        match tokio::time::timeout(CORE_SILENCE, threads::run_on(&core, async {})).await {
+        match tokio::time::timeout(CORE_TIMEOUT, threads::run_on(&core, async {})).await {
             Ok(answer) => answer.map_err(|error| Error::Failed { why: error.to_string() }),
-            Err(_) => Err(Error::Failed { why: format!("consensus has not run for {CORE_SILENCE:?}") }),
+            Err(_) => Err(Error::Failed { why: format!("consensus has not run for {CORE_TIMEOUT:?}") }),
         }
     }
 }

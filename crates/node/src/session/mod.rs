@@ -4,7 +4,7 @@
 //! and [`ops`] has the types of their arguments and replies:
 //!
 //! - `kv`, `watches`, `leases`: keys, watches and leases;
-//! - `moments`, `revert`: the revision of a time, and the way back to it;
+//! - `timeline`, `revert`: finding the revision at a point in time, and reverting keys to it;
 //! - `locks`: locks and elections;
 //! - `status`, `facts`: the state of the node, and its measurements;
 //! - `users`, `maintenance`, `backups`, [`lab`]: work of operators;
@@ -16,7 +16,7 @@
 //!
 //! None of these files has the node itself. Only [`auth`] has it, and gives access after it has
 //! checked the caller's permissions. There is no other way from here to the store, the log or the
-//! switches of the laboratory.
+//! controls of the lab.
 //!
 //! Example: user alice puts a key. [`Session::put`] makes a command that names alice as its caller.
 //! [`auth`] checks that alice may write that key, and then the command is replicated.

@@ -24,7 +24,7 @@ pub struct Timeline<'a> {
 }
 
 impl Session {
-    /// Returns the timeline once this node has every acknowledged write. A node that is behind would take its
+    /// Returns the timeline once this node has every acknowledged write. A node that is behind would mistake its
     /// last revision for the state at all later times.
     pub async fn timeline(&self, timeout: Duration) -> Result<Timeline<'_>> {
         let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;

@@ -9,8 +9,8 @@
 //! stays and is reported as a conflict. If it has 1 already, an earlier attempt has done the work. So a part can be
 //! repeated after an unknown outcome.
 //!
-//! The places in the queues of locks and elections are no part of a difference. They say who works now, and neither a
-//! holder nor a client that has left would know what a revert did to them.
+//! The queue entries of locks and elections are excluded from a difference. They record which clients are active
+//! now, and neither a holder nor a client that has left would know that a revert had changed them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -201,7 +201,7 @@ impl Session {
         }
     }
 
-    /// A key whose condition failed is a conflict, unless it is already as it shall be.
+    /// A key whose condition failed is a conflict, unless it is already in its target state.
     async fn mark_conflicts(&self, part: &mut RevertPart, done: &TxnDone, timeout: Duration) -> Result<()> {
         // A follower may answer a forwarded write before it has applied it.
         let options = ReadOptions { min_revision: Some(done.revision), ..ReadOptions::newest(true, timeout) };

@@ -22,9 +22,9 @@ use super::ops::AlarmKind;
 /// The reason why no node is ready while an operator's alarm forbids all writes.
 const CORRUPT: &str = "alarm activated: CORRUPT; `bellwether alarm disarm` clears it";
 
-/// What a node must be ready for.
+/// The role for which a node's readiness is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Duty {
+enum ReadyAs {
     Voter,
     Replica,
 }
@@ -78,7 +78,7 @@ pub struct Status {
     pub committed: Option<LogIndex>,
     #[serde(rename = "appliedIndex")]
     pub applied: Option<LogIndex>,
-    /// The silence after which this node gives up its leader. Unless it is set, it includes the round trip.
+    /// The silence after which this node gives up its leader. Unless it is set, it includes the RTT.
     #[serde(rename = "electionTimeoutMs", serialize_with = "as_milliseconds")]
     #[schemars(with = "u64")]
     pub election_timeout: Duration,
@@ -113,20 +113,20 @@ impl Session {
     }
 
     pub fn status(&self) -> Status {
-        self.status_as(Duty::Voter)
+        self.status_as(ReadyAs::Voter)
     }
 
     /// Like [`Session::status`], but a learner that is meant to stay one counts as ready.
     pub fn status_as_replica(&self) -> Status {
-        self.status_as(Duty::Replica)
+        self.status_as(ReadyAs::Replica)
     }
 
     /// Why this node is not ready as a read replica, unless it is. Unlike [`Status::not_ready`], it accepts a learner.
     pub fn not_ready_as_replica(&self) -> Option<String> {
-        self.status_as(Duty::Replica).not_ready
+        self.status_as(ReadyAs::Replica).not_ready
     }
 
-    fn status_as(&self, duty: Duty) -> Status {
+    fn status_as(&self, ready_as: ReadyAs) -> Status {
         let (node, running) = (self.node(), self.running());
         let health = &node.health;
         // Both are missing until the node has a cluster.
@@ -148,7 +148,7 @@ impl Session {
             cluster: consensus.map(|consensus| consensus.options().cluster),
             member: consensus.map(Consensus::me),
             not_ready: match consensus.zip(view) {
-                Some((consensus, view)) => self.why_not_ready(consensus, view, duty),
+                Some((consensus, view)) => self.why_not_ready(consensus, view, ready_as),
                 None => Some(health.failure().unwrap_or_else(|| health.waits_for())),
             },
             draining: health.is_draining(),
@@ -166,7 +166,7 @@ impl Session {
         }
     }
 
-    fn why_not_ready(&self, consensus: &Consensus, view: &View, duty: Duty) -> Option<String> {
+    fn why_not_ready(&self, consensus: &Consensus, view: &View, ready_as: ReadyAs) -> Option<String> {
         let health = &self.node().health;
         if let Some(why) = health.failure() {
             return Some(why);
@@ -181,7 +181,7 @@ impl Session {
             return Some(CORRUPT.to_owned());
         }
         if health.is_draining() {
-            return Some("stopping: the node finishes its requests and hands over the leadership".to_owned());
+            return Some("stopping: the node finishes its requests and transfers leadership".to_owned());
         }
         if consensus.is_disk_broken() {
             return Some("this node's disk does not finish its writes".to_owned());
@@ -190,7 +190,7 @@ impl Session {
             return Some(format!("this node receives its data from the leader: {progress}"));
         }
         match view.member(consensus.me()) {
-            Some(me) if me.voter || me.aim == Aim::Learn && duty == Duty::Replica => {}
+            Some(me) if me.voter || me.aim == Aim::Learn && ready_as == ReadyAs::Replica => {}
             Some(me) if me.aim == Aim::Learn => {
                 return Some(format!(
                     "{IS_LEARNER}: `bellwether member promote {}` makes it a voter",

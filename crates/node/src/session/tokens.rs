@@ -63,7 +63,7 @@ fn verify(token: &str, key: &[u8]) -> Option<Ticket> {
 }
 
 /// Whether a token that was made or last used at `since_ms` is still valid.
-fn lives(since_ms: u64, now_ms: u64, ttl: Duration) -> bool {
+fn is_unexpired(since_ms: u64, now_ms: u64, ttl: Duration) -> bool {
     // The members' clocks may differ a little. With the absolute difference, a token from a clock
     // that is far ahead is refused instead of being valid for long.
     Duration::from_millis(now_ms.abs_diff(since_ms)) < ttl
@@ -80,7 +80,7 @@ impl Tokens {
     /// Whether a login with this proof is still valid if it was last used at `used_ms`.
     pub fn accept(&self, proof: &Proof, users: &Users, used_ms: u64, now_ms: u64) -> bool {
         match proof {
-            Proof::Ours(key) => key == users.token_key() && lives(used_ms, now_ms, self.ttl),
+            Proof::Ours(key) => key == users.token_key() && is_unexpired(used_ms, now_ms, self.ttl),
             Proof::Jwt { keys, ends_ms } => {
                 let current = self.jwt.as_ref().map(|jwt| jwt.keys().now());
                 now_ms < *ends_ms && current.is_some_and(|current| Arc::ptr_eq(keys, &current))
@@ -99,7 +99,7 @@ impl Tokens {
         sign(&ticket, users.token_key()).ok_or_else(|| Unauthorized::NotEnabled.into())
     }
 
-    /// Returns a token of the same login that is younger than a third of its life, and the time until it no longer is.
+    /// Returns a token of the same login that is younger than a third of its TTL, and the time until it no longer is.
     /// The caller has checked that `token` is valid.
     pub fn renew(&self, token: &str, users: &Users, now_ms: u64) -> Option<(String, Duration)> {
         let ticket = verify(token, users.token_key()).filter(|_| self.jwt.is_none())?;
@@ -115,7 +115,7 @@ impl Tokens {
     pub fn read(&self, token: &str, users: &Users, now_ms: u64) -> Result<(String, u64, Proof)> {
         let read = match &self.jwt {
             None => panics::parse(|| verify(token, users.token_key()))?
-                .filter(|ticket| lives(ticket.issued_ms, now_ms, self.ttl))
+                .filter(|ticket| is_unexpired(ticket.issued_ms, now_ms, self.ttl))
                 .map(|ticket| (ticket.name, ticket.revision, Proof::Ours(users.token_key().to_vec()))),
             Some(jwt) => {
                 let keys = jwt.keys().now();
@@ -136,7 +136,7 @@ mod tests {
     use bellwether_base::env::random;
 
     #[test]
-    fn a_token_is_taken_only_as_it_was_made() {
+    fn a_modified_token_is_rejected() {
         let (key, ticket) =
             (random::bytes::<KEY_BYTES>(), Ticket { name: "alice".to_owned(), revision: 3, issued_ms: 9 });
         let token = sign(&ticket, &key).expect("a key");

@@ -17,7 +17,7 @@ use bellwether_store::{Access, Store};
 use super::Session;
 
 /// People do not read more rows than this.
-const REPORTED: usize = 20;
+const MAX_REPORTED_ROWS: usize = 20;
 /// Limit of remembered leases, at which a report takes some ten milliseconds. Further ones are not counted.
 const MAX_LEASES: usize = 100_000;
 /// Leases that have ended are forgotten after at least this many grants.
@@ -78,7 +78,7 @@ impl Session {
         // The address of a member is known, too, but holds nothing as a client.
         let mut clients: Vec<_> = named.filter(|usage| usage.weight() > (0, 0)).collect();
         clients.sort_by_key(|usage| Reverse(usage.weight()));
-        clients.truncate(REPORTED);
+        clients.truncate(MAX_REPORTED_ROWS);
         Ok(clients)
     }
 

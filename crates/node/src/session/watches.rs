@@ -24,7 +24,7 @@ pub struct Watches {
     session: Session,
     stream: WatchStream,
     /// For each watch, the store's `auth_revision` when the watch was last allowed, and its part of the client's share.
-    judged: BTreeMap<i64, (u64, [Option<Held>; 2])>,
+    authorized: BTreeMap<i64, (u64, [Option<Held>; 2])>,
     _share: Option<Held>,
 }
 
@@ -67,7 +67,7 @@ impl Session {
             let why = format!("this client has its share of the member's {limit} watch streams");
             Error::Overloaded { why, retry_after: RETRY_AFTER }
         })?;
-        Ok(Watches { session: self.clone(), stream, judged: BTreeMap::new(), _share: share })
+        Ok(Watches { session: self.clone(), stream, authorized: BTreeMap::new(), _share: share })
     }
 }
 
@@ -101,13 +101,13 @@ impl Watches {
         let bytes = bytes.map_err(|_| RefusedWatch::TooManyKeyBytes(limits.key_bytes))?;
 
         let created = self.stream.create(spec)?;
-        self.judged.insert(created.id, (at, [watch, bytes]));
+        self.authorized.insert(created.id, (at, [watch, bytes]));
         Ok(created)
     }
 
     /// Returns false if there is no such watch.
     pub fn cancel(&mut self, id: i64) -> bool {
-        self.judged.remove(&id);
+        self.authorized.remove(&id);
         self.stream.cancel(id)
     }
 
@@ -134,7 +134,7 @@ impl Watches {
     pub async fn next(&mut self) -> Result<WatchEvent, Ended> {
         let delivery = self.stream.next().await?;
         if let Delivery::Compacted { id, .. } = &delivery {
-            self.judged.remove(id);
+            self.authorized.remove(id);
             note_client_error(&self.session, StatusCode::GONE);
         }
         if let Delivery::Events { id, .. } = &delivery
@@ -152,11 +152,11 @@ impl Watches {
 
     /// Checks the permission again if users or permissions have changed since the last check.
     fn authorize_again(&mut self, id: i64) -> Result<()> {
-        if let Some((judged, _)) = self.judged.get_mut(&id)
-            && self.session.store().auth_revision() != *judged
+        if let Some((authorized, _)) = self.authorized.get_mut(&id)
+            && self.session.store().auth_revision() != *authorized
             && let Some(subject) = self.stream.subject(id)
         {
-            *judged = allowed_at(&logged_in_now(&self.session), &subject.range)?;
+            *authorized = allowed_at(&logged_in_now(&self.session), &subject.range)?;
         }
         Ok(())
     }

@@ -15,11 +15,11 @@ use crate::watch::Hub;
 use bellwether_base::types::LogIndex;
 use bellwether_raft::Consensus;
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The default timeout of a request. A broken stream of entries is replaced in less than half of that.
-const WITHOUT_ENTRIES: Duration = Duration::from_secs(5);
+const TIMEOUT_WITHOUT_ENTRIES: Duration = Duration::from_secs(5);
 /// A node that has the entries may be applying a large one, and then all others do so at the same time.
-const WITH_ENTRIES: Duration = Duration::from_secs(10);
+const TIMEOUT_WITH_ENTRIES: Duration = Duration::from_secs(10);
 
 pub const STOPPED: &str =
     "this node has stopped applying the entries that the cluster commits, so its data is stale";
@@ -27,20 +27,21 @@ pub const STOPPED: &str =
 #[derive(Default)]
 struct Progress {
     applied: LogIndex,
-    /// The commit index at the last look.
+    /// The commit index at the last poll.
     committed: LogIndex,
-    /// Counted in looks, so that a pause of this process does not count.
+    /// Counted in polls, so that a pause of this process does not count.
     idle: Duration,
     has_stopped: bool,
 }
 
 impl Progress {
-    /// Returns whether the node counts as stopped. It recovers only by catching up, so that a trickle cannot make it flap.
-    fn look(&mut self, applied: LogIndex, committed: LogIndex, patience: Duration) -> bool {
+    /// Returns whether the node counts as stopped. It recovers only by catching up, so that a trickle cannot make
+    /// it flap.
+    fn update(&mut self, applied: LogIndex, committed: LogIndex, timeout: Duration) -> bool {
         let is_behind = applied < std::mem::replace(&mut self.committed, committed);
         let has_moved = std::mem::replace(&mut self.applied, applied) != applied;
-        self.idle = if is_behind && !has_moved { self.idle + LOOK } else { Duration::ZERO };
-        self.has_stopped = is_behind && (self.has_stopped || self.idle >= patience);
+        self.idle = if is_behind && !has_moved { self.idle + POLL_INTERVAL } else { Duration::ZERO };
+        self.has_stopped = is_behind && (self.has_stopped || self.idle >= timeout);
         self.has_stopped
     }
 }
@@ -50,17 +51,17 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
     let mut progress = Progress::default();
     let mut is_suspended = false;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let view = consensus.view();
         let applied = view.applied.unwrap_or(0);
         let has_entries = view.committed.is_some_and(|committed| committed > applied);
         let committed = consensus.announced_commit().max(view.committed.unwrap_or(0));
-        let patience =
-            consensus.timing().allow(if has_entries { WITH_ENTRIES } else { WITHOUT_ENTRIES }, 10) + delay;
+        let timeout =
+            consensus.timing().allow(if has_entries { TIMEOUT_WITH_ENTRIES } else { TIMEOUT_WITHOUT_ENTRIES }, 10) + delay;
 
         // A node without a leader is not ready anyway, and clients of etcd choose whether their watches end then.
         let committed = if view.leader.is_some() || progress.has_stopped { committed } else { applied };
-        let has_stopped = progress.look(applied, committed, patience);
+        let has_stopped = progress.update(applied, committed, timeout);
         // The watchers of a held node would wait in vain, too.
         let suspends = has_stopped || health.is_held();
         if std::mem::replace(&mut is_suspended, suspends) != suspends {
@@ -70,7 +71,7 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
             continue;
         }
         match has_stopped {
-            // A snapshot has lines of its own, and is no fault.
+            // A snapshot has its own log lines, and is not a fault.
             true if consensus.receiving().is_some() => {}
             true => {
                 tracing::error!(applied, committed, "{STOPPED}. Check its disk and its link to the leader")
@@ -84,10 +85,10 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
 mod tests {
     use super::*;
 
-    /// The verdict after each look at these indexes.
-    fn verdicts(looks: &[(LogIndex, LogIndex)]) -> Vec<bool> {
+    /// The verdict after each poll at these indexes.
+    fn verdicts(polls: &[(LogIndex, LogIndex)]) -> Vec<bool> {
         let mut progress = Progress::default();
-        looks.iter().map(|(applied, committed)| progress.look(*applied, *committed, 2 * LOOK)).collect()
+        polls.iter().map(|(applied, committed)| progress.update(*applied, *committed, 2 * POLL_INTERVAL)).collect()
     }
 
     #[test]
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_stopped_node_recovers_only_by_catching_up() {
-        let looks = [(7, 8), (7, 9), (7, 20), (8, 30), (29, 40), (45, 50)];
-        assert_eq!(verdicts(&looks), [false, false, true, true, true, false]);
+        let polls = [(7, 8), (7, 9), (7, 20), (8, 30), (29, 40), (45, 50)];
+        assert_eq!(verdicts(&polls), [false, false, true, true, true, false]);
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use bellwether_doctor::Episodes;
 
-const KEPT: Duration = Duration::from_secs(300);
+const RETENTION: Duration = Duration::from_secs(300);
 const RECENT: Duration = Duration::from_secs(30);
 
 struct Second {
@@ -28,7 +28,7 @@ impl EpisodeLog {
             Some(last) => (last.count, last.worst) = (last.count + 1, last.worst.max(length)),
             None => seconds.push_back(Second { began: Instant::now(), count: 1, worst: length }),
         }
-        while seconds.front().is_some_and(|first| first.began.elapsed() > KEPT) {
+        while seconds.front().is_some_and(|first| first.began.elapsed() > RETENTION) {
             seconds.pop_front();
         }
     }
@@ -38,10 +38,10 @@ impl EpisodeLog {
         let seconds = self.0.lock();
         let within = |span: Duration| seconds.iter().filter(move |second| second.began.elapsed() <= span);
         Some(Episodes {
-            count: within(KEPT).map(|second| second.count).sum(),
+            count: within(RETENTION).map(|second| second.count).sum(),
             recent: within(RECENT).map(|second| second.count).sum(),
             recent_seconds: within(RECENT).count() as u64,
-            worst_ms: within(KEPT).map(|second| second.worst).max()?.as_millis() as f64,
+            worst_ms: within(RETENTION).map(|second| second.worst).max()?.as_millis() as f64,
             ago_seconds: seconds.back()?.began.elapsed().as_secs(),
         })
     }
@@ -63,7 +63,7 @@ mod tests {
         let expected = Episodes { count: 3, recent: 1, recent_seconds: 1, worst_ms: 900.0, ago_seconds: 2 };
         assert_eq!(log.summary(), Some(expected));
 
-        sleep(KEPT).await;
+        sleep(RETENTION).await;
         assert_eq!(log.summary(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! The crashes and elections of the last ten minutes, in a file, because a crash loop would clear any counter.
 //!
-//! The file is only advice. So it is not synced, nothing waits for it, and a missing or damaged one means that no
+//! The file is only advisory. So it is not synced, nothing waits for it, and a missing or corrupt one means that no
 //! incident is known.
 
 use std::io;
@@ -14,7 +14,7 @@ use bellwether_base::env::{Clock, Disk, World};
 use bellwether_base::types::Term;
 
 const FILE: &str = "incidents";
-const KEPT_MS: u64 = 600_000;
+const RETENTION_MS: u64 = 600_000;
 /// Limit of each list. Ten are serious already.
 const MAX_INCIDENTS: usize = 100;
 /// Far more than two full lists need.
@@ -48,7 +48,7 @@ impl Incidents {
         Self { lists, clock: world.clock.clone(), writer: Arc::new(writer) }
     }
 
-    /// Notes that this run follows one that did not stop cleanly.
+    /// Notes that this boot follows one that did not stop cleanly.
     pub fn note_crash(&self) {
         self.change(|lists, now_ms| push(&mut lists.crashes, now_ms));
     }
@@ -69,7 +69,7 @@ impl Incidents {
 
     /// The age of an incident that still counts. One in the future is from before the clock was corrected.
     fn age_ms(&self, time_ms: u64) -> Option<u64> {
-        self.clock.now_ms().checked_sub(time_ms).filter(|age_ms| *age_ms <= KEPT_MS)
+        self.clock.now_ms().checked_sub(time_ms).filter(|age_ms| *age_ms <= RETENTION_MS)
     }
 
     /// The age of each in seconds.

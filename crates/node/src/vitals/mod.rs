@@ -1,4 +1,4 @@
-//! Measures this node's health, for the facts that `bellwether_doctor` judges.
+//! Measures this node's health, for the facts that `bellwether_doctor` evaluates.
 //!
 //! Each part answers one question, over its own span of time:
 //!
@@ -50,7 +50,7 @@ pub use self::timeline::{ClusterEvent, ClusterEventKind};
 
 /// A disk or a thread that takes this long has stalled: it is longer than the default election timeout.
 const STALL: Duration = Duration::from_millis(500);
-const SAMPLE_PAUSE: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Vitals {
     pub recent: Recent,
@@ -63,7 +63,7 @@ pub struct Vitals {
     pub pauses: EpisodeLog,
     pub disk: Arc<FencedDisk>,
     pub stateful_set: Mutex<Option<StatefulSet>>,
-    /// For each member, the number of its last known start, and the times of those that this node has seen.
+    /// For each member, the number of its last known boot, and the times of those that this node has seen.
     starts: Mutex<BTreeMap<MemberId, (u64, EpisodeLog)>>,
     /// The time since which this node has known its present leader.
     leader_since: Mutex<Option<Instant>>,
@@ -94,18 +94,18 @@ impl Vitals {
         }
     }
 
-    /// The number of times that a member has started again in the last 30 seconds.
+    /// The number of times that a member has restarted in the last 30 seconds.
     pub fn restarts_of(&self, member: MemberId) -> u64 {
         let starts = self.starts.lock();
         starts.get(&member).and_then(|(_, seen)| seen.summary()).map_or(0, |seen| seen.recent)
     }
 
-    /// Notes that this start has replaced a damaged table.
+    /// Notes that this boot has replaced a corrupt database.
     pub fn note_repair(&self) {
         self.was_repaired.store(true, Ordering::Relaxed);
     }
 
-    /// Notes a crash, unless this node has stopped on purpose to repair its table.
+    /// Notes a crash, unless this node has stopped on purpose to repair its database.
     pub fn note_unclean_start(&self) {
         if !self.was_repaired.load(Ordering::Relaxed) {
             self.has_crashed.store(true, Ordering::Relaxed);
@@ -128,25 +128,25 @@ impl Vitals {
     }
 
     /// Must run on a serving thread, which stands for all of them.
-    pub async fn keep_measuring(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
-        let Registration { consensus, log, store, boots: runs, .. } = &*registration;
+    pub async fn run_sampler(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
+        let Registration { consensus, log, store, boots, .. } = &*registration;
         let (mut awake_since, mut stall, mut led_term) = (Instant::now(), Duration::ZERO, None);
         let has_crashed = self.has_crashed.load(Ordering::Relaxed);
         let start = if has_crashed { ClusterEventKind::Crashed } else { ClusterEventKind::Started };
         self.timeline.note(start, consensus.options().name.as_str());
         loop {
             metrics.clients.tick();
-            self.timeline.look(consensus);
+            self.timeline.update(consensus);
             let sample = self.sample(consensus, &metrics);
             self.series.note(&sample, &self.outcomes, || {
                 (store.stats(), self.is_real.then(process::resident_bytes).flatten())
             });
             self.recent.add(sample);
-            runs.all()
+            boots.all()
                 .into_iter()
-                .for_each(|(member, last)| self.note_start(consensus, member, last.run.starts));
+                .for_each(|(member, last)| self.note_boot(consensus, member, last.run.starts));
 
-            let next = Instant::now() + SAMPLE_PAUSE;
+            let next = Instant::now() + SAMPLE_INTERVAL;
             while Instant::now() < next {
                 // While the whole process is paused, every write seems to stall.
                 if self.recent.serving.measure().await >= STALL / 2 {
@@ -167,11 +167,11 @@ impl Vitals {
         Sample { cpu_limit, segments, ..self.recent.sample(consensus, metrics, &self.outcomes) }
     }
 
-    fn note_start(&self, consensus: &Consensus, member: MemberId, number: u64) {
+    fn note_boot(&self, consensus: &Consensus, member: MemberId, number: u64) {
         let mut starts = self.starts.lock();
         let (known, seen) = starts.entry(member).or_insert_with(|| (number, EpisodeLog::default()));
-        // After its own start, this node first learns of the starts that it has missed.
-        if std::mem::replace(known, number) < number && self.recent.covers(2 * SAMPLE_PAUSE) {
+        // After its own boot, this node first learns of the boots that it has missed.
+        if std::mem::replace(known, number) < number && self.recent.covers(2 * SAMPLE_INTERVAL) {
             seen.note(Duration::ZERO);
             if let Some(started) = consensus.view().member(member).filter(|_| member != consensus.me()) {
                 self.timeline.note(ClusterEventKind::Started, started.name.as_str());
@@ -179,7 +179,7 @@ impl Vitals {
         }
     }
 
-    /// `led_term` is the last term in which this run has known a leader.
+    /// `led_term` is the last term in which this boot has known a leader.
     fn note_election(&self, consensus: &Consensus, led_term: &mut Option<Term>) {
         let summary = consensus.summary();
         let before = summary.leader.as_ref().and_then(|_| led_term.replace(summary.term));
@@ -189,10 +189,10 @@ impl Vitals {
         *leader_since = summary.leader.map(|_| unchanged.unwrap_or_else(Instant::now));
         drop(leader_since);
 
-        let is_accident =
+        let is_unplanned =
             before.is_some_and(|before| before < summary.term && !consensus.was_handed_over(before));
         // Only voters hear of a transfer.
-        if is_accident && consensus.view().member(consensus.me()).is_some_and(|me| me.voter) {
+        if is_unplanned && consensus.view().member(consensus.me()).is_some_and(|me| me.voter) {
             self.incidents.note_election(summary.term);
         }
     }

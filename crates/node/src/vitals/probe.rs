@@ -23,12 +23,12 @@ use bellwether_raft::Consensus;
 /// Longer than an election, and short enough that `doctor` answers within seconds.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A result of this age answers the next request, too.
-const FRESH: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The web console probes every ten seconds, and the verdict should not flicker in between.
-const KEPT: Duration = Duration::from_secs(13);
+const RESULT_TTL: Duration = Duration::from_secs(13);
 
 #[derive(Clone)]
-struct Finished {
+struct ProbeResult {
     at: Instant,
     probe: Probe,
     /// The members that large packets did not reach.
@@ -39,13 +39,13 @@ struct Finished {
 #[derive(Default)]
 pub struct Prober {
     running: tokio::sync::Mutex<()>,
-    last: Mutex<Option<Finished>>,
+    last: Mutex<Option<ProbeResult>>,
 }
 
 impl Prober {
     pub async fn run(&self, running: Option<&Running>, reads: &Reads) {
         let _only_one = self.running.lock().await;
-        if self.last.lock().as_ref().is_some_and(|last| last.at.elapsed() < FRESH) {
+        if self.last.lock().as_ref().is_some_and(|last| last.at.elapsed() < MIN_INTERVAL) {
             return;
         }
 
@@ -55,21 +55,21 @@ impl Prober {
             (probe, lost) = tokio::join!(commit_and_read(running, reads), large_packets(&running.consensus));
             applied = running.consensus.view().applied;
         }
-        *self.last.lock() = Some(Finished { at: Instant::now(), probe, lost, applied });
+        *self.last.lock() = Some(ProbeResult { at: Instant::now(), probe, lost, applied });
     }
 
     /// The last result, and the members that large packets did not reach. `applied` is the present index.
     pub fn last(&self, applied: Option<LogIndex>) -> Option<(Probe, BTreeSet<MemberId>)> {
-        let Finished { at, mut probe, lost, applied: then } = self.last.lock().clone()?;
+        let ProbeResult { at, mut probe, lost, applied: then } = self.last.lock().clone()?;
         // An entry that was applied since then refutes an older result.
-        if applied != then && at.elapsed() >= FRESH {
+        if applied != then && at.elapsed() >= MIN_INTERVAL {
             probe = Probe::default();
         }
-        (at.elapsed() < KEPT).then_some((probe, lost))
+        (at.elapsed() < RESULT_TTL).then_some((probe, lost))
     }
 }
 
-fn patience(consensus: &Consensus) -> Duration {
+fn probe_timeout(consensus: &Consensus) -> Duration {
     consensus.timing().allow(TIMEOUT, 2)
 }
 
@@ -82,19 +82,19 @@ async fn attempt<T>(call: impl Future<Output = Result<T>>) -> (Attempt, Option<E
 
 async fn commit_and_read(running: &Running, reads: &Reads) -> Probe {
     let Running { consensus, writes, .. } = running;
-    let patience = patience(consensus);
-    let read = attempt(reads.wait_until_readable(ReadOptions::newest(false, patience)));
+    let time_limit = probe_timeout(consensus);
+    let read = attempt(reads.wait_until_readable(ReadOptions::newest(false, time_limit)));
     let commit = async {
-        // During an election, it is not yet known whose turn it is.
+        // During an election, it is not yet known which node must commit the probe.
         let began = Instant::now();
-        timeout(patience / 2, consensus.leader_known())
+        timeout(time_limit / 2, consensus.leader_known())
             .await
             .ok()
             .filter(|()| consensus.role() == Role::Leader)?;
         let tick =
-            writes.submit_as_leader(Op::LeaseTick(LeaseTick {}), patience.saturating_sub(began.elapsed()));
+            writes.submit_as_leader(Op::LeaseTick(LeaseTick {}), time_limit.saturating_sub(began.elapsed()));
         match attempt(tick).await {
-            // This node is handing over the leadership, which is no fault.
+            // This node is transferring leadership, which is not a fault.
             (_, Some(Error::NotLeader { .. } | Error::Stopping)) => None,
             (attempt, _) => Some(attempt),
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::SAMPLE_PAUSE;
+use super::SAMPLE_INTERVAL;
 use super::outcomes::Outcomes;
 use bellwether_base::env::process::{CpuLimit, Segments};
 use bellwether_base::metrics::quantile::Buckets;
@@ -25,7 +25,7 @@ use bellwether_raft::Consensus;
 /// Long enough to ignore a stall, and short enough that a finding follows its cause within seconds.
 const WINDOW: Duration = Duration::from_secs(10);
 /// The time between two timers whose delay is measured. Each wakes an idle thread.
-const TIMER_PAUSE: Duration = Duration::from_millis(200);
+const TIMER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A delay that can make a ping look lost.
 const LATE: Duration = Duration::from_millis(15);
@@ -70,7 +70,7 @@ pub struct ThreadDelay {
 impl ThreadDelay {
     /// Waits for one timer, and returns its delay.
     pub async fn measure(&self) -> Duration {
-        let due = Instant::now() + TIMER_PAUSE;
+        let due = Instant::now() + TIMER_INTERVAL;
         *self.due.lock() = Some(due);
         sleep_until(due).await;
         self.delays.note(due.elapsed());
@@ -126,7 +126,7 @@ impl Recent {
     pub fn core_delay_ms(&self) -> f64 {
         let usual = self.latency(|sample| Some(sample.core_delay)).map_or(0.0, |delay| delay.ms);
         let overdue = self.core.overdue();
-        if overdue >= SAMPLE_PAUSE { usual.max(overdue.as_secs_f64() * 1000.0) } else { usual }
+        if overdue >= SAMPLE_INTERVAL { usual.max(overdue.as_secs_f64() * 1000.0) } else { usual }
     }
 
     /// The age of the oldest sample that meets the condition, or zero.

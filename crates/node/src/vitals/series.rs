@@ -14,7 +14,7 @@ use bellwether_base::metrics::Total;
 use bellwether_store::StoreStats;
 
 pub const POINT_SPAN: Duration = Duration::from_secs(10);
-const KEPT: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_secs(3600);
 
 /// The figures of ten seconds. A latency is `null` if there was no such operation.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -38,10 +38,10 @@ pub struct Point {
 }
 
 #[derive(Default)]
-pub struct Series(Mutex<Kept>);
+pub struct Series(Mutex<SeriesState>);
 
 #[derive(Default)]
-struct Kept {
+struct SeriesState {
     /// The sample with which the next point begins.
     start: Option<Sample>,
     /// The oldest comes first.
@@ -51,8 +51,8 @@ struct Kept {
 impl Series {
     /// Ends a point if it is due. `sizes` returns those of the store and of the process.
     pub fn note(&self, now: &Sample, outcomes: &Outcomes, sizes: impl FnOnce() -> (StoreStats, Option<u64>)) {
-        let mut kept = self.0.lock();
-        let start = kept.start.get_or_insert_with(|| now.clone());
+        let mut state = self.0.lock();
+        let start = state.start.get_or_insert_with(|| now.clone());
         if now.at - start.at < POINT_SPAN {
             return;
         }
@@ -87,9 +87,9 @@ impl Series {
             resident_bytes,
         };
 
-        kept.points.push_back((now.at, point));
-        while kept.points.front().is_some_and(|(at, _)| now.at - *at > KEPT) {
-            kept.points.pop_front();
+        state.points.push_back((now.at, point));
+        while state.points.front().is_some_and(|(at, _)| now.at - *at > RETENTION) {
+            state.points.pop_front();
         }
     }
 

@@ -55,7 +55,7 @@ struct SeenMember {
 }
 
 #[derive(Default)]
-struct Seen {
+struct TimelineState {
     /// The oldest comes first.
     events: VecDeque<(Instant, ClusterEvent)>,
     members: BTreeMap<MemberId, SeenMember>,
@@ -65,7 +65,7 @@ struct Seen {
     has_noted_no_leader: bool,
 }
 
-impl Seen {
+impl TimelineState {
     fn note(&mut self, at: Instant, kind: ClusterEventKind, node: &str) {
         if self.events.len() == MAX_EVENTS {
             self.events.pop_front();
@@ -93,7 +93,7 @@ impl Seen {
 
     fn compare_members(&mut self, members: BTreeMap<MemberId, SeenMember>) {
         let before = std::mem::replace(&mut self.members, members.clone());
-        // The members that this node finds at its start are no news.
+        // The members that this node finds at boot are not reported as added.
         let is_first = before.is_empty();
         for (id, member) in &members {
             let earlier = before.get(id);
@@ -119,14 +119,14 @@ impl Seen {
 }
 
 #[derive(Default)]
-pub struct Timeline(Mutex<Seen>);
+pub struct Timeline(Mutex<TimelineState>);
 
 impl Timeline {
     pub(super) fn note(&self, kind: ClusterEventKind, node: &str) {
         self.0.lock().note(Instant::now(), kind, node);
     }
 
-    pub(super) fn look(&self, consensus: &Consensus) {
+    pub(super) fn update(&self, consensus: &Consensus) {
         let view = consensus.view();
         let members = view.members.iter().filter(|member| member.has_started()).map(|member| {
             let peer = consensus.peer(member.id).filter(|_| member.id != consensus.me());
@@ -137,15 +137,15 @@ impl Timeline {
         let members = members.collect();
         let leader = view.leading_member().map(|leader| (view.term, leader.name.to_string()));
 
-        let mut seen = self.0.lock();
-        seen.compare_members(members);
-        seen.compare_leader(leader, consensus.options().name.as_str());
+        let mut state = self.0.lock();
+        state.compare_members(members);
+        state.compare_leader(leader, consensus.options().name.as_str());
     }
 
     /// The oldest comes first.
     pub fn events(&self) -> Vec<ClusterEvent> {
-        let seen = self.0.lock();
-        let events = seen.events.iter();
+        let state = self.0.lock();
+        let events = state.events.iter();
         let mut events: Vec<_> = events
             .map(|(at, event)| ClusterEvent { ago_seconds: at.elapsed().as_secs(), ..event.clone() })
             .collect();

@@ -15,29 +15,29 @@ use bellwether_store::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue,
 const ALARM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Hub {
-    /// Follows the applied log entries until the node stops. Without watches, the feed sleeps. While `sound`
+    /// Follows the applied log entries until the node stops. Without watches, the feed sleeps. While `is_healthy`
     /// returns false, the node's state cannot be trusted, and all watches end.
-    pub async fn feed(&self, mut applied: watch::Receiver<Option<LogId>>, sound: impl Fn() -> bool) {
+    pub async fn feed(&self, mut applied: watch::Receiver<Option<LogId>>, is_healthy: impl Fn() -> bool) {
         let wanted = self.inner.state.lock().wanted();
         loop {
             if self.inner.state.lock().is_idle() {
                 wanted.notified().await;
             }
             applied.mark_unchanged();
-            while sound() && self.feed_page() {
+            while is_healthy() && self.feed_page() {
                 tokio::task::yield_now().await;
             }
             let (_, oldest) = self.inner.store.revisions();
             self.inner.compacted.send_if_modified(|known| std::mem::replace(known, oldest) != oldest);
-            if !sound() {
+            if !is_healthy() {
                 self.end(Ended::StateDiffers);
-                while !sound() {
+                while !is_healthy() {
                     if applied.has_changed().is_err() {
                         return;
                     }
                     tokio::time::sleep(ALARM_CHECK_INTERVAL).await;
                 }
-                self.inner.state.lock().go_on();
+                self.inner.state.lock().resume();
                 continue;
             }
             if applied.changed().await.is_err() {
@@ -56,7 +56,7 @@ impl Hub {
             Err(ReadError::Compacted { .. }) => {
                 let mut state = self.inner.state.lock();
                 let present = self.inner.store.follow();
-                state.leave_all_to_store(present.revision());
+                state.fall_back_to_store(present.revision());
                 state.reached(present);
                 true
             }
@@ -76,7 +76,7 @@ impl Hub {
         }
         let previous = self.previous_of(&reader, &page)?;
         let mut state = self.inner.state.lock();
-        Handing { reader: &reader, page, previous }.hand_out(&mut state)?;
+        PageDispatch { reader: &reader, page, previous }.dispatch(&mut state)?;
         reader.move_to(upto);
         state.reached(reader);
         Ok(true)
@@ -109,16 +109,16 @@ impl WatchState {
 /// Replaced values, by the position of the change in its page.
 type Replaced = HashMap<usize, Option<KeyValue>>;
 
-/// One page that is being handed to the groups.
-struct Handing<'a> {
+/// One page that is being dispatched to the groups.
+struct PageDispatch<'a> {
     /// The reader that read the page.
     reader: &'a HistoryReader,
     page: HistoryPage,
     previous: Replaced,
 }
 
-impl Handing<'_> {
-    fn hand_out(&self, state: &mut WatchState) -> Result<(), ReadError> {
+impl PageDispatch<'_> {
+    fn dispatch(&self, state: &mut WatchState) -> Result<(), ReadError> {
         // Groups in the order in which the page first has a change for them. The order is the same
         // in every run.
         let mut touched = Vec::new();
@@ -148,7 +148,7 @@ impl Handing<'_> {
             }
         }
         for group in touched {
-            state.hand_to(group, shares.remove(&group).unwrap_or_default());
+            state.push_events(group, shares.remove(&group).unwrap_or_default());
         }
         Ok(())
     }

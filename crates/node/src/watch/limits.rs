@@ -67,8 +67,8 @@ impl Limits {
         }
     }
 
-    /// The limits for those who wait in a queue. Each is a long call with two watches, so the limit of long calls
-    /// bounds them.
+    /// The limits for the contenders of locks and elections. Each is a long call with two watches, so the limit of
+    /// long calls bounds them.
     pub fn for_contenders(&self) -> Self {
         Self { streams: usize::MAX, watches: usize::MAX, key_bytes: usize::MAX, ..self.clone() }
     }

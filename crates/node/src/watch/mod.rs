@@ -66,7 +66,7 @@ pub struct WatchSpec {
     pub progress: bool,
 }
 
-/// The answer to a successful [`WatchSpec`].
+/// The response to a successful [`WatchSpec`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreatedWatch {
     pub id: i64,
@@ -89,7 +89,8 @@ pub enum Delivery {
 /// The reason why this node ends a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The node stops, or has stopped applying entries. The client can continue on another member from the same revision.
+    /// The node stops, or has stopped applying entries. The client can continue on another member from the same
+    /// revision.
     Stopping,
     /// This node's state is known to differ from the state of the other members.
     StateDiffers,

@@ -167,14 +167,14 @@ impl WatchState {
         self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }
 
-    /// Ends all streams, and new ones until [`WatchState::go_on`].
+    /// Ends all streams, and new ones until [`WatchState::resume`].
     pub fn end(&mut self, why: Ended) {
         self.ended.get_or_insert(why);
         self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }
 
     /// Lets clients watch again.
-    pub fn go_on(&mut self) {
+    pub fn resume(&mut self) {
         self.ended = None;
     }
 
@@ -280,7 +280,7 @@ impl WatchState {
             self.watchers[*moved].place = watcher.place;
         }
         if watcher.behind {
-            self.one_less_behind(watcher.group);
+            self.decrement_behind(watcher.group);
         }
         let group = &self.groups[watcher.group];
         if group.watchers.is_empty() {
@@ -293,7 +293,7 @@ impl WatchState {
     }
 
     /// Drops the group's events when no watcher is behind any more.
-    fn one_less_behind(&mut self, number: usize) {
+    fn decrement_behind(&mut self, number: usize) {
         let group = &mut self.groups[number];
         group.behind -= 1;
         if group.behind == 0 {
@@ -332,7 +332,7 @@ impl WatchState {
 
     /// Gives a group its new events, in order, and queues the group's watchers in their streams. All events
     /// are newer than the hub's revision; [`WatchState::reached`] raises that revision afterwards.
-    pub fn hand_to(&mut self, number: usize, events: Vec<Encoded>) {
+    pub fn push_events(&mut self, number: usize, events: Vec<Encoded>) {
         let (Some(first), Some(last)) = (events.first(), events.last()) else { return };
         let (first, last) = (first.revision, last.revision);
         self.all_fall_behind(number, first);
@@ -344,7 +344,7 @@ impl WatchState {
     }
 
     /// Makes all watchers read everything up to this revision from the store.
-    pub fn leave_all_to_store(&mut self, upto: Revision) {
+    pub fn fall_back_to_store(&mut self, upto: Revision) {
         let groups: Vec<usize> = self.groups.iter().map(|(number, _)| number).collect();
         for group in groups {
             self.all_fall_behind(group, self.revision + 1);
@@ -457,7 +457,7 @@ impl WatchState {
             self.set_slow(number, false);
         }
         if !behind {
-            self.one_less_behind(group);
+            self.decrement_behind(group);
         }
         self.metrics.watch_events.inc_by(events.len() as u64);
         let lags = upto < self.revision;

@@ -3,7 +3,7 @@
 //!
 //! Each entry has a format number. A batch is written in the oldest format that has all of its
 //! commands ([`format_of`]), so older versions can read most entries. Each member tells the others
-//! at its start which formats it reads (`membership/register.rs`). The leader refuses a command if a
+//! at boot which formats it reads (`membership/boots/register.rs`). The leader refuses a command if a
 //! member cannot read the command's format. From the first entry in a new format on, members that
 //! cannot read it are not admitted.
 //!
@@ -14,8 +14,8 @@
 //! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
 //! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
 //! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to
-//! format 6. A new cluster has no earlier version to go back to, and uses the format of its founders from its first
-//! write on.
+//! format 6. A new cluster has no earlier version to go back to, and uses the format of its initial members from
+//! its first write on.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -37,7 +37,7 @@ use bellwether_store::Store;
 const OLDEST: u32 = 3;
 /// The first format whose commands can have idempotency keys.
 const WITH_IDEMPOTENCY: u32 = 5;
-/// For this time after its start, a node expects the reports of silent members. It asks them again every second.
+/// For this time after boot, a node expects the reports of silent members. It asks them again every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -105,21 +105,21 @@ pub struct Versions {
     /// The newest format of a member that has not reported its version.
     silent_format: u32,
     others: Mutex<BTreeMap<MemberId, Version>>,
-    /// The format with which this node has founded the cluster. 0 if it has not, or once the log has that format.
-    founding_format: AtomicU32,
+    /// The format with which this node has bootstrapped the cluster. 0 if it has not, or once the log has that format.
+    bootstrap_format: AtomicU32,
     /// From then on, a silent member counts as old without a wait.
     reports_due: Instant,
 }
 
 impl Versions {
     /// `newest_format`: the newest one that this node reads.
-    pub fn new(newest_format: u32, silent_format: u32, founding_format: u32) -> Self {
+    pub fn new(newest_format: u32, silent_format: u32, bootstrap_format: u32) -> Self {
         let own = Version { name: env!("CARGO_PKG_VERSION").to_owned(), format: newest_format };
         Self {
             own,
             silent_format,
             others: Mutex::default(),
-            founding_format: founding_format.into(),
+            bootstrap_format: bootstrap_format.into(),
             reports_due: Instant::now() + REPORT_TIMEOUT,
         }
     }
@@ -131,8 +131,8 @@ impl Versions {
     }
 
     pub fn note(&self, member: MemberId, version: Version) {
-        // A cluster with an older founder is upgraded like any other.
-        self.founding_format.fetch_min(version.format, Ordering::Relaxed);
+        // A cluster with an older initial member is upgraded like any other.
+        self.bootstrap_format.fetch_min(version.format, Ordering::Relaxed);
         self.others.lock().insert(member, version);
     }
 
@@ -181,7 +181,7 @@ impl Versions {
     }
 
     pub fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
-        let in_use = store.newest_format().max(self.founding_format.load(Ordering::Relaxed)).max(OLDEST);
+        let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed)).max(OLDEST);
         let is_read = |format: &u32| self.require_all_read(*format, store, consensus).is_ok();
         let read_by_all = (OLDEST..=self.own.format).rev().find(is_read).unwrap_or(OLDEST);
         LogFormats { in_use, read_by_all, newest: self.own.format }
@@ -190,14 +190,14 @@ impl Versions {
     /// The format that the next entry has even if its commands do not need it. So members that join a new cluster
     /// later learn its format from the log.
     pub fn least_format(&self, store: &Store, consensus: &Consensus) -> u32 {
-        let founding = self.founding_format.load(Ordering::Relaxed);
-        if founding == 0 || self.require_all_read(founding, store, consensus).is_err() {
+        let initial = self.bootstrap_format.load(Ordering::Relaxed);
+        if initial == 0 || self.require_all_read(initial, store, consensus).is_err() {
             return OLDEST;
         }
-        if store.newest_format() >= founding {
-            self.founding_format.store(0, Ordering::Relaxed);
+        if store.newest_format() >= initial {
+            self.bootstrap_format.store(0, Ordering::Relaxed);
         }
-        founding
+        initial
     }
 
     pub(super) fn require_all_read(&self, needed: u32, store: &Store, consensus: &Consensus) -> Result<()> {

@@ -1,11 +1,11 @@
 //! Sends writes to the leader when another member leads.
 //!
 //! A batch from the `queue` travels to the leader in one message, which is sent only
-//! once. If the leader loses its leadership or the connection breaks before the answer, the outcome
+//! once. If the leader loses its leadership or the connection breaks before the response, the outcome
 //! of the batch is *unknown*: the writes may be committed or not. This node then answers its
 //! clients at once instead of waiting for the old leader.
 //!
-//! This node passes on the leader's answer after it has applied the writes itself. So a client that
+//! This node passes on the leader's response after it has applied the writes itself. So a client that
 //! writes through a node can read its own write there.
 
 use std::time::Duration;
@@ -27,24 +27,24 @@ use super::formats::format_of;
 use super::queue::RETRY_AFTER;
 use super::request::{WriteOptions, WriteRequest, WritesDone};
 
-/// Extra time for the answers of a leader that steps down. That leader has answered all its writes,
-/// but its answers may arrive after the first message of its successor.
-const LAST_ANSWERS: Duration = Duration::from_millis(50);
+/// Extra time for the responses of a leader that steps down. That leader has answered all its writes,
+/// but its responses may arrive after the first message of the next leader.
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(50);
 
-/// Sends the writes to `leader` and returns its answer.
+/// Sends the writes to `leader` and returns its response.
 pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest) -> Result<WritesDone> {
     let not_applied = || not_leader(consensus);
     let (timeout, next_term) = (request.options.timeout, consensus.next_term());
     let peer = consensus.peer(leader).ok_or_else(not_applied)?;
     let question = Question::Forward(encode_request(request));
-    if let Some(Ok(reply)) = planted::impatient_attempt(timeout, || ask(&peer, question.clone())).await {
+    if let Some(Ok(reply)) = planted::attempt_with_short_timeout(timeout, || ask(&peer, question.clone())).await {
         return receive(consensus, leader, reply).await;
     }
 
     let deadline = Instant::now() + timeout;
     let superseded = async {
         next_term.await;
-        tokio::time::sleep(consensus.timing().allow(LAST_ANSWERS, 1)).await;
+        tokio::time::sleep(consensus.timing().allow(RESPONSE_GRACE_PERIOD, 1)).await;
     };
     let answer = tokio::select! { biased;
         answer = ask(&peer, question) => answer,
@@ -65,33 +65,33 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
             let late = |_| Err(Error::Unknown { why: why() });
             tokio::time::timeout_at(deadline, received).await.unwrap_or_else(late)
         }
-        Err(Unanswered::NeverSent) => Err(not_applied()),
-        Err(Unanswered::Unknown(why)) => Err(Error::Unknown { why }),
+        Err(ForwardError::NeverSent) => Err(not_applied()),
+        Err(ForwardError::Unknown(why)) => Err(Error::Unknown { why }),
     }
 }
 
-/// The reason why a message got no answer.
-enum Unanswered {
+/// The reason why a message got no response.
+enum ForwardError {
     /// The leader has not accepted the writes and never will.
     NeverSent,
     Unknown(String),
 }
 
-async fn ask(peer: &Peer, question: Question) -> std::result::Result<pb::ForwardReply, Unanswered> {
-    let connection = peer.connection(Lane::Forward).await.map_err(|_| Unanswered::NeverSent)?;
+async fn ask(peer: &Peer, question: Question) -> std::result::Result<pb::ForwardReply, ForwardError> {
+    let connection = peer.connection(Lane::Forward).await.map_err(|_| ForwardError::NeverSent)?;
     match peer.call(async { connection.ask(question).await }).await {
         Ok(Answer::Forward(reply)) => Ok(reply),
-        Ok(_) => Err(Unanswered::Unknown("the reply belongs to another request".to_owned())),
+        Ok(_) => Err(ForwardError::Unknown("the reply belongs to another request".to_owned())),
         Err(status) => {
             let why = peer.failed(&connection, &status);
             // The leader refused the whole message before it read the writes.
             let never_sent = refusal_kind(&status).is_some() || was_never_sent(&status);
-            Err(if never_sent { Unanswered::NeverSent } else { Unanswered::Unknown(why) })
+            Err(if never_sent { ForwardError::NeverSent } else { ForwardError::Unknown(why) })
         }
     }
 }
 
-/// Decodes the leader's answer. Returns when the writes are applied on this node.
+/// Decodes the leader's response. Returns when the writes are applied on this node.
 async fn receive(consensus: &Consensus, leader: MemberId, reply: pb::ForwardReply) -> Result<WritesDone> {
     use forward_reply::Result as Reply;
     match reply.result {
@@ -110,7 +110,7 @@ async fn receive(consensus: &Consensus, leader: MemberId, reply: pb::ForwardRepl
             retry_after: RETRY_AFTER,
         }),
         Some(Reply::NotApplied(why)) => {
-            // A stopping leader refuses writes before it names its successor. They then wait for that one.
+            // A stopping leader refuses writes before it names its transferee. The writes then wait for the new leader.
             // This string is part of the protocol, because released leaders send nothing else.
             if why == Error::Stopping.to_string() {
                 consensus.expect_handover();

@@ -40,18 +40,18 @@ use bellwether_store::{Reply, Store};
 
 use self::batch::{Clocks, encode};
 use self::formats::{LogFormats, Versions};
-use self::queue::{Queued, RETRY_AFTER, Waiter, by_kind, split};
+use self::queue::{QueuedWrite, RETRY_AFTER, Waiter, by_kind, split};
 use self::request::{WriteRequest, WritesDone};
 
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
-pub use self::retiring::Retiring;
+pub use self::retiring::UnusedLeases;
 
 /// How long a leader lets writes wait for its disk. This is less than the default timeout of a
 /// request, so clients get the real reason.
 const MAX_DISK_WAIT: Duration = Duration::from_secs(4);
 /// Pause between two checks. The disk writes some megabytes in this time.
-const DISK_POLL: Duration = Duration::from_millis(5);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The service that replicates commands.
 pub struct Writes {
@@ -64,7 +64,7 @@ pub struct Writes {
     /// Above this size of the store's tail, the disk is too slow, and writes wait.
     pub tail_bytes: u64,
     pub write_log: WriteLog,
-    pub retiring: Retiring,
+    pub unused_leases: UnusedLeases,
     pub versions: Arc<Versions>,
     pub health: Arc<Health>,
     pub metrics: Arc<Metrics>,
@@ -118,7 +118,7 @@ impl Writes {
         self.check_writable(&request).map_err(count_failure)?;
         let reply = self.queue.submit(request).map_err(count_failure)?;
 
-        // The write may be in the log by now, so silence is no failure.
+        // The write may be in the log by now, so a missing response means an unknown outcome, not a failure.
         let done = match timeout_at(deadline, reply).await {
             Ok(Ok(done)) => done,
             Ok(Err(_)) => Err(Error::Unknown { why: "the node stopped before it answered".to_owned() }),
@@ -141,7 +141,7 @@ impl Writes {
     /// Refuses writes that cannot succeed. They have changed nothing.
     fn check_writable(&self, request: &WriteRequest) -> Result<()> {
         let Self { consensus, store, versions, .. } = self;
-        self.health.require_sound()?;
+        self.health.require_no_alarm()?;
         self.health.require_not_held()?;
         if self.health.is_draining() {
             return Err(Error::Stopping);
@@ -181,14 +181,14 @@ impl Writes {
             if began.elapsed() > MAX_DISK_WAIT {
                 return false;
             }
-            tokio::time::sleep(DISK_POLL).await;
+            tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
         true
     }
 
-    /// Sends a batch on its way, which depends on who leads now. `has_room` is the result of
+    /// Proposes or forwards a batch, depending on which node leads now. `has_room` is the result of
     /// [`Writes::wait_for_disk`].
-    async fn write_batch(&self, batch: Vec<Queued>, has_room: bool) {
+    async fn write_batch(&self, batch: Vec<QueuedWrite>, has_room: bool) {
         let refuse = |batch, error| send_replies(split(batch).1, Err(error));
         if !has_room {
             let why = "the disk does not keep up with the writes".to_owned();
@@ -210,7 +210,7 @@ impl Writes {
     }
 
     /// Forwards a batch to the leader. All its writes are of the same kind.
-    async fn forward(&self, leader: MemberId, batch: Vec<Queued>) {
+    async fn forward(&self, leader: MemberId, batch: Vec<QueuedWrite>) {
         let ack = batch.first().map_or(Ack::Quorum, |first| first.request.options.ack);
         let timeout = batch.iter().map(|queued| queued.request.options.timeout).max().unwrap_or_default();
         let (commands, waiters) = split(batch);
@@ -221,10 +221,10 @@ impl Writes {
     }
 
     /// Appends the batch to the log as one entry, and replies when that is committed and applied.
-    async fn propose(&self, batch: Vec<Queued>) {
+    async fn propose(&self, batch: Vec<QueuedWrite>) {
         let (mut commands, mut waiters) = split(batch);
-        self.retiring.screen(|| self.consensus.term(), &mut commands);
-        let (count, texts) = (commands.len(), self.write_log.texts(&commands));
+        self.unused_leases.screen(|| self.consensus.term(), &mut commands);
+        let (count, descriptions) = (commands.len(), self.write_log.descriptions(&commands));
         let least_format = self.versions.least_format(&self.store, &self.consensus);
         let entry = encode(commands, least_format, self.clocks.now());
         let (slot, persisted) =
@@ -247,8 +247,8 @@ impl Writes {
         let done = match outcome {
             Ok((at, replies)) => {
                 debug_assert_eq!(replies.len(), count, "each command of entry {at} has one reply");
-                if let Some(texts) = texts {
-                    self.write_log.note(texts, at, &replies);
+                if let Some(descriptions) = descriptions {
+                    self.write_log.note(descriptions, at, &replies);
                 }
                 Ok(WritesDone {
                     at,

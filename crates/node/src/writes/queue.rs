@@ -31,9 +31,9 @@ use super::request::{WriteKind, WriteRequest, WritesDone};
 /// fsync and a heartbeat from waiting long behind one batch.
 const MAX_BATCH_COMMANDS: usize = 1024;
 const MAX_BATCH_BYTES: usize = 1024 * 1024;
-/// The next batch gathers writes until the last one is answered, but at most for this time. Waiting
-/// for the answer makes batches as large as the load allows: at 64 clients a write takes a fifth
-/// less CPU time than with four batches at once. The limit matters on a slow network or disk.
+/// The next batch gathers writes until the last one is answered, but at most for this time. Waiting for the
+/// response makes batches as large as the load allows: at 64 clients a write takes a fifth less CPU time than with
+/// four batches at once. The limit matters on a slow network or disk.
 const MAX_GATHER: Duration = Duration::from_millis(3);
 /// With so many commands in one batch and behind it, the node counts as saturated. Below that, lingering would add half
 /// to the latency of independent clients, and the CPU time that it saves is not needed.
@@ -42,8 +42,8 @@ const SATURATED_COMMANDS: usize = 16;
 const MAX_LINGER: Duration = Duration::from_millis(1);
 /// A batch with this many commands lingers no longer, because its fixed cost is then small.
 const LINGER_UPTO_COMMANDS: usize = 100;
-/// The most batches that are being written at the same time, when answers take longer than
-/// [`MAX_GATHER`]. They last for a round trip of 380 ms.
+/// The most batches that are being written at the same time, when responses take longer than
+/// [`MAX_GATHER`]. That is enough for an RTT of 380 ms.
 const MAX_INFLIGHT_BATCHES: usize = 128;
 /// The most writes in the queue. Above this limit, and above that of their bytes, a client is told at
 /// once to come back later.
@@ -84,7 +84,7 @@ impl Drop for Admission {
 }
 
 /// An entry of the queue.
-pub struct Queued {
+pub struct QueuedWrite {
     pub request: WriteRequest,
     asker: AnswerSender<Result<WritesDone>>,
     admission: Admission,
@@ -101,9 +101,9 @@ pub struct Waiter {
 }
 
 /// Splits a batch into its commands and the waiters for them, in the same order.
-pub fn split(batch: Vec<Queued>) -> (Vec<Command>, Vec<Waiter>) {
+pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
     let mut commands = Vec::with_capacity(batch.len());
-    let waiters = batch.into_iter().map(|Queued { request, asker, admission }| {
+    let waiters = batch.into_iter().map(|QueuedWrite { request, asker, admission }| {
         let replies_early = request.may_be_answered_early();
         let before = commands.len();
         commands.extend(request.commands);
@@ -115,8 +115,8 @@ pub fn split(batch: Vec<Queued>) -> (Vec<Command>, Vec<Waiter>) {
 }
 
 /// Splits a batch into parts that can each be forwarded in one message.
-pub fn by_kind(batch: Vec<Queued>) -> impl Iterator<Item = Vec<Queued>> {
-    let mut parts: Vec<(WriteKind, Vec<Queued>)> = Vec::new();
+pub fn by_kind(batch: Vec<QueuedWrite>) -> impl Iterator<Item = Vec<QueuedWrite>> {
+    let mut parts: Vec<(WriteKind, Vec<QueuedWrite>)> = Vec::new();
     for queued in batch {
         let kind = queued.request.kind();
         match parts.iter_mut().find(|(other, _)| *other == kind) {
@@ -129,7 +129,7 @@ pub fn by_kind(batch: Vec<Queued>) -> impl Iterator<Item = Vec<Queued>> {
 
 /// The sending end of the queue, for all threads.
 pub struct WriteQueue {
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: mpsc::UnboundedSender<QueuedWrite>,
     waiting: Arc<Semaphore>,
     /// One permit for each batch that may be written at the same time.
     batches: Arc<Semaphore>,
@@ -139,14 +139,14 @@ pub struct WriteQueue {
 impl WriteQueue {
     /// Returns the queue, and its receiving end. The writes in the queue may hold
     /// `max_bytes`.
-    pub fn new(max_bytes: usize) -> (Self, Gatherer) {
+    pub fn new(max_bytes: usize) -> (Self, Batcher) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
-        let gatherer =
-            Gatherer { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
+        let batcher =
+            Batcher { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, waiting, batches, load }, gatherer)
+        (Self { queue, waiting, batches, load }, batcher)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -161,8 +161,8 @@ impl WriteQueue {
             || Error::Overloaded { why: "too many writes are waiting".to_owned(), retry_after: RETRY_AFTER };
         let admission = Admission::try_new(&self.load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
-        let queued = Queued { request, asker, admission: admission.ok_or_else(overloaded)? };
-        // The permits come first, so that the gatherer never takes a command that is not counted yet.
+        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)? };
+        // The permits come first, so that the batcher never takes a command that is not counted yet.
         self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
         Ok(answered)
@@ -175,12 +175,12 @@ impl WriteQueue {
 }
 
 /// The receiving end of the queue, which makes the batches.
-pub struct Gatherer {
-    queue: mpsc::UnboundedReceiver<Queued>,
+pub struct Batcher {
+    queue: mpsc::UnboundedReceiver<QueuedWrite>,
     /// One permit for each command in `queue`. Waiting for many permits wakes the core thread only once.
     waiting: Arc<Semaphore>,
     /// The entry that did not fit into the last batch.
-    held: Option<Queued>,
+    held: Option<QueuedWrite>,
     linger: Timer,
 }
 
@@ -202,24 +202,24 @@ impl Demand {
 /// Writes that become one log entry, or one message to the leader.
 #[derive(Default)]
 struct Batch {
-    writes: Vec<Queued>,
+    writes: Vec<QueuedWrite>,
     commands: usize,
     bytes: usize,
 }
 
 impl Batch {
-    fn add(&mut self, queued: Queued) {
+    fn add(&mut self, queued: QueuedWrite) {
         self.commands += queued.request.commands.len();
         self.bytes += queued.request.bytes();
         self.writes.push(queued);
     }
 
-    fn has_room_for(&self, next: &Queued) -> bool {
+    fn has_room_for(&self, next: &QueuedWrite) -> bool {
         self.bytes + next.request.bytes() <= MAX_BATCH_BYTES
     }
 }
 
-impl Gatherer {
+impl Batcher {
     /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
     /// answered, or after [`MAX_GATHER`].
     pub async fn run(mut self, writes: Arc<Writes>) {
@@ -278,7 +278,7 @@ impl Gatherer {
         }
     }
 
-    fn uncount(&self, taken: &Queued) {
+    fn uncount(&self, taken: &QueuedWrite) {
         let commands = taken.request.commands.len();
         let forgotten = self.waiting.forget_permits(commands);
         debug_assert_eq!(forgotten, commands, "each command in the queue has a permit");
@@ -301,20 +301,20 @@ mod tests {
         }
     }
 
-    /// One write arrives after a `pause`, and `followers` more as soon as the gatherer waits. Returns the size of
+    /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of
     /// the next batch, and how long it has lingered.
     async fn batch_after(under_way: usize, pause: Duration, followers: usize) -> (usize, Duration) {
-        let (queue, mut gatherer) = WriteQueue::new(usize::MAX);
+        let (queue, mut batcher) = WriteQueue::new(usize::MAX);
         let demand = Demand { commands: under_way, at: Instant::now() };
         sleep(pause).await;
 
         submit(&queue, 1);
         let began = Instant::now();
         let (batch, ()) =
-            tokio::join!(biased; gatherer.next_batch(demand), async { submit(&queue, followers) });
+            tokio::join!(biased; batcher.next_batch(demand), async { submit(&queue, followers) });
         let commands = batch.expect("the queue is open").commands;
 
-        assert_eq!(commands + gatherer.waiting.available_permits(), 1 + followers, "each write counts once");
+        assert_eq!(commands + batcher.waiting.available_permits(), 1 + followers, "each write counts once");
         (commands, began.elapsed())
     }
 

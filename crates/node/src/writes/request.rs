@@ -18,7 +18,7 @@ use super::formats::format_of;
 #[derive(Clone, Copy, Debug)]
 pub struct WriteOptions {
     pub ack: Ack,
-    /// After this time without an answer, the outcome is *unknown*.
+    /// After this time without a response, the outcome is *unknown*.
     pub timeout: Duration,
     /// Whether a follower forwards the write to the leader or refuses it.
     pub forward: bool,
@@ -42,10 +42,10 @@ impl WriteOptions {
 /// The result of a write.
 #[derive(Clone, Debug)]
 pub struct Written<T> {
-    /// `None` with `Ack::Leader`: the answer came before apply, so there is no reply.
+    /// `None` with `Ack::Leader`: the response came before apply, so there is no reply.
     pub reply: Option<T>,
-    /// Whether an earlier request with the same idempotency key made the change. Then `reply` is the
-    /// answer to that request, and this one has changed nothing.
+    /// Whether an earlier request with the same idempotency key made the change. Then `reply` is the response to
+    /// that request, and this one has changed nothing.
     pub replayed: bool,
     pub at: LogId,
     pub leader: MemberName,
@@ -54,7 +54,7 @@ pub struct Written<T> {
 }
 
 impl<T> Written<T> {
-    /// Returns the reply to a write whose options ask for an answer after apply.
+    /// Returns the reply to a write whose options ask for a response after apply.
     pub fn applied(self) -> Result<(T, LogId)> {
         let early = || Error::Unknown { why: "a write was answered before it was applied".to_owned() };
         Ok((self.reply.ok_or_else(early)?, self.at))
@@ -69,11 +69,11 @@ pub struct WriteRequest {
     pub options: WriteOptions,
 }
 
-/// The answer to a [`WriteRequest`].
+/// The response to a [`WriteRequest`].
 #[derive(Clone, Debug)]
 pub struct WritesDone {
     pub at: LogId,
-    /// One reply for each command. Empty if the answer came before apply.
+    /// One reply for each command. Empty if the response came before apply.
     pub replies: Vec<Reply>,
     pub leader: MemberName,
     /// See [`Written::acked`].

@@ -16,7 +16,7 @@ use bellwether_base::proto::log::{Command, LeaseExpire, Txn, command, txn_op};
 use bellwether_base::types::Term;
 
 #[derive(Default)]
-pub struct Retiring(Mutex<Marks>);
+pub struct UnusedLeases(Mutex<Marks>);
 
 #[derive(Default)]
 struct Marks {
@@ -27,7 +27,7 @@ struct Marks {
     is_confirmed: bool,
 }
 
-impl Retiring {
+impl UnusedLeases {
     pub fn mark(&self, term: Term, ids: &[i64]) {
         *self.0.lock() = Marks { term, ids: ids.iter().copied().collect(), is_confirmed: false };
     }
@@ -79,10 +79,10 @@ mod tests {
 
     use super::*;
 
-    fn ended(retiring: &Retiring, term: Term, before: Vec<command::Op>) -> Option<command::Op> {
-        let ops = before.into_iter().chain([Retiring::command(vec![1, 2, 3, 4])]);
+    fn ended(unused_leases: &UnusedLeases, term: Term, before: Vec<command::Op>) -> Option<command::Op> {
+        let ops = before.into_iter().chain([UnusedLeases::command(vec![1, 2, 3, 4])]);
         let mut commands: Vec<Command> = ops.map(Command::from).collect();
-        retiring.screen(|| term, &mut commands);
+        unused_leases.screen(|| term, &mut commands);
         commands.pop()?.op
     }
 
@@ -91,16 +91,16 @@ mod tests {
         let put = |lease| Put { lease, ..Put::default() };
         let txn = |op| Txn { failure: vec![TxnOp { op: Some(op) }], ..Txn::default() };
         let nested = txn(txn_op::Op::Txn(txn(txn_op::Op::Put(put(2)))));
-        let retiring = Retiring::default();
+        let unused_leases = UnusedLeases::default();
 
-        retiring.mark(7, &[1, 2, 3, 4]);
-        retiring.confirm(&[1, 2, 3]);
+        unused_leases.mark(7, &[1, 2, 3, 4]);
+        unused_leases.confirm(&[1, 2, 3]);
         let writes = vec![command::Op::Put(put(1)), command::Op::Txn(nested)];
-        assert_eq!(ended(&retiring, 7, writes), Some(Retiring::command(vec![3])));
-        retiring.mark(7, &[1, 2, 3, 4]);
-        retiring.confirm(&[1, 2, 3]);
-        assert_eq!(ended(&retiring, 9, Vec::new()), Some(Retiring::command(Vec::new())));
-        retiring.mark(9, &[1]);
-        assert_eq!(ended(&retiring, 9, Vec::new()), Some(Retiring::command(Vec::new())));
+        assert_eq!(ended(&unused_leases, 7, writes), Some(UnusedLeases::command(vec![3])));
+        unused_leases.mark(7, &[1, 2, 3, 4]);
+        unused_leases.confirm(&[1, 2, 3]);
+        assert_eq!(ended(&unused_leases, 9, Vec::new()), Some(UnusedLeases::command(Vec::new())));
+        unused_leases.mark(9, &[1]);
+        assert_eq!(ended(&unused_leases, 9, Vec::new()), Some(UnusedLeases::command(Vec::new())));
     }
 }

@@ -1,4 +1,4 @@
-//! Asks the other members for their hash at one log entry, until there are enough answers for a
+//! Asks the other members for their hash at one log entry, until there are enough responses for a
 //! verdict.
 
 use std::collections::BTreeMap;
@@ -17,24 +17,24 @@ use bellwether_raft::network::pool::{Lane, Peer};
 use bellwether_raft::view::MemberView;
 use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
-use super::judge::{Holds, Report, Verdict, compare_hashes};
+use super::judge::{HashStatus, Report, Verdict, compare_hashes};
 
-/// Pause between two rounds of questions.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// Pause between two rounds of requests.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for the rest after a majority has answered. The rest cannot change the verdict;
 /// it is only named in the log.
 const GRACE: Duration = Duration::from_secs(2);
-/// Without a majority: how long to wait after the last answer before the members that have answered
+/// Without a majority: how long to wait after the last response before the members that have answered
 /// decide. This is long enough for a restart.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait at most for a node that is still reading its table.
-const LONGEST: Duration = Duration::from_secs(600);
+/// How long to wait at most for a node that is still reading its database.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Judges this node, whose state after the entry at `at` has the hash `mine`.
+/// Returns the verdict on this node, whose state after the entry at `at` has the hash `mine`.
 pub async fn verdict(consensus: &Consensus, at: LogId, proposer: MemberId, mine: StateHash) -> Verdict {
     let began = Instant::now();
     let mut last_answer = began;
-    let mut answers = BTreeMap::from([(consensus.me(), Holds::Hash(mine))]);
+    let mut answers = BTreeMap::from([(consensus.me(), HashStatus::Hash(mine))]);
     loop {
         // Members may join or leave during the loop.
         let members = consensus.view().members;
@@ -45,19 +45,19 @@ pub async fn verdict(consensus: &Consensus, at: LogId, proposer: MemberId, mine:
             id: member.id,
             name: member.name.clone(),
             voter: member.voter,
-            holds: answers.get(&member.id).copied().unwrap_or(Holds::NotYet),
+            status: answers.get(&member.id).copied().unwrap_or(HashStatus::Pending),
         };
         let reports: Vec<Report> = members.iter().map(report).collect();
         let verdict = compare_hashes(mine, proposer, &reports);
-        let complete = reports.iter().all(|report| report.holds != Holds::NotYet);
-        let enough = match verdict.is_settled() {
+        let complete = reports.iter().all(|report| report.status != HashStatus::Pending);
+        let enough = match verdict.is_final() {
             true => began.elapsed() > GRACE,
-            false => last_answer.elapsed() > SILENCE_TIMEOUT || began.elapsed() > LONGEST,
+            false => last_answer.elapsed() > SILENCE_TIMEOUT || began.elapsed() > VERDICT_TIMEOUT,
         };
         if complete || enough {
             return verdict;
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -67,27 +67,27 @@ async fn ask_all(
     consensus: &Consensus,
     members: &[MemberView],
     at: LogId,
-    answers: &mut BTreeMap<MemberId, Holds>,
+    answers: &mut BTreeMap<MemberId, HashStatus>,
 ) -> bool {
     let silent = members.iter().map(|member| member.id).filter(|id| !answers.contains_key(id));
     let asking = silent.filter_map(|id| consensus.peer(id)).map(|peer| ask(peer, at));
     let mut heard = false;
-    for (id, holds) in join_all(asking).await {
-        heard |= holds.is_some();
-        if let Some(holds) = holds.filter(|holds| *holds != Holds::NotYet) {
-            answers.insert(id, holds);
+    for (id, result) in join_all(asking).await {
+        heard |= result.is_some();
+        if let Some(result) = result.filter(|result| *result != HashStatus::Pending) {
+            answers.insert(id, result);
         }
     }
     heard
 }
 
-async fn ask(peer: Arc<Peer>, at: LogId) -> (MemberId, Option<Holds>) {
-    let answer = tokio::time::timeout(peer.timing().answer(), question(&peer, at)).await;
+async fn ask(peer: Arc<Peer>, at: LogId) -> (MemberId, Option<HashStatus>) {
+    let answer = tokio::time::timeout(peer.timing().answer(), request_hash(&peer, at)).await;
     (peer.id(), answer.ok().flatten())
 }
 
 /// `None`: the member does not answer.
-async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
+async fn request_hash(peer: &Arc<Peer>, at: LogId) -> Option<HashStatus> {
     let control = peer.connection(Lane::Control).await.ok()?;
     let message = pb::StateHashRequest {
         header: Some(peer.header()),
@@ -95,9 +95,9 @@ async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
         format: STATE_HASH_FORMAT,
     };
     match peer.call(control.client().state_hash(message)).await {
-        Ok(response) => Some(holds(response.into_inner())),
+        Ok(response) => Some(hash_status(response.into_inner())),
         // The member runs an older version, which does not compare states.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Some(Holds::Nothing),
+        Err(status) if status.code() == tonic::Code::Unimplemented => Some(HashStatus::Unavailable),
         Err(status) => {
             let why = peer.failed(&control, &status);
             tracing::debug!(peer = %peer.url(), "no answer about its state: {why}");
@@ -106,10 +106,10 @@ async fn question(peer: &Arc<Peer>, at: LogId) -> Option<Holds> {
     }
 }
 
-fn holds(reply: pb::StateHashReply) -> Holds {
+fn hash_status(reply: pb::StateHashReply) -> HashStatus {
     match reply.result {
-        Some(Answer::Hash(hash)) => StateHash::try_from(hash.as_ref()).map_or(Holds::Nothing, Holds::Hash),
-        Some(Answer::Later(_)) => Holds::NotYet,
-        Some(Answer::Never(_)) | None => Holds::Nothing,
+        Some(Answer::Hash(hash)) => StateHash::try_from(hash.as_ref()).map_or(HashStatus::Unavailable, HashStatus::Hash),
+        Some(Answer::Later(_)) => HashStatus::Pending,
+        Some(Answer::Never(_)) | None => HashStatus::Unavailable,
     }
 }

@@ -1,11 +1,11 @@
 //! Decides whether this node's state is right: a pure function of the hashes of all members.
 //!
-//! Every node judges only itself, and all use the same rule:
+//! Every node evaluates only its own state, and all use the same rule:
 //!
 //! - If a majority of the voters has the same hash, that hash is right, even if the leader has
 //!   another one.
 //! - If no majority has the same hash, or too few voters can be asked, the leader that proposed the
-//!   comparison is believed. Two different states cannot both be right, so a node that differs from
+//!   comparison is trusted. Two different states cannot both be right, so a node that differs from
 //!   the leader must stop serving.
 //!
 //! Example: node-1 leads and has hash A, node-2 and node-3 have hash B. Node-1 raises the alarm. If
@@ -16,22 +16,22 @@ use std::collections::BTreeMap;
 use bellwether_base::types::{MemberId, MemberName};
 use bellwether_store::StateHash;
 
-/// One member's answer about its state.
+/// One member's response about its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     pub id: MemberId,
     pub name: MemberName,
     pub voter: bool,
-    pub holds: Holds,
+    pub status: HashStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holds {
+pub enum HashStatus {
     Hash(StateHash),
     /// The member has not answered yet.
-    NotYet,
+    Pending,
     /// The member will never answer: it joined later, or does not compare states.
-    Nothing,
+    Unavailable,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub enum Verdict {
     /// There is no majority, and these members differ from this node. The leader, as far as known,
     /// does not.
     Disputed(Vec<MemberName>),
-    /// There is no majority, and no known answer differs from this node's state.
+    /// There is no majority, and no known response differs from this node's state.
     NoAnswer,
 }
 
@@ -64,18 +64,18 @@ impl Verdict {
         }
     }
 
-    /// Whether further answers can only add names, but not change the verdict.
-    pub fn is_settled(&self) -> bool {
+    /// Whether further responses can only add names, but not change the verdict.
+    pub fn is_final(&self) -> bool {
         matches!(self, Verdict::Agrees | Verdict::OthersDiffer(_) | Verdict::Differs(_))
     }
 }
 
-/// Judges the member whose hash is `mine`. `reports` has all members, including that one. `leader`
+/// Returns the verdict on the member whose hash is `mine`. `reports` has all members, including that one. `leader`
 /// proposed the comparison.
 pub fn compare_hashes(mine: StateHash, leader: MemberId, reports: &[Report]) -> Verdict {
     let holding = |wanted: &dyn Fn(StateHash) -> bool| -> Vec<MemberName> {
         let holders =
-            reports.iter().filter(|report| matches!(report.holds, Holds::Hash(hash) if wanted(hash)));
+            reports.iter().filter(|report| matches!(report.status, HashStatus::Hash(hash) if wanted(hash)));
         holders.map(|report| report.name.clone()).collect()
     };
     let others = holding(&|hash| hash != mine);
@@ -97,7 +97,7 @@ fn majority(reports: &[Report]) -> Option<StateHash> {
     let voters = reports.iter().filter(|report| report.voter);
     let mut counts: BTreeMap<StateHash, usize> = BTreeMap::new();
     for report in voters.clone() {
-        if let Holds::Hash(hash) = report.holds {
+        if let HashStatus::Hash(hash) = report.status {
             *counts.entry(hash).or_default() += 1;
         }
     }
@@ -109,25 +109,25 @@ fn majority(reports: &[Report]) -> Option<StateHash> {
 mod tests {
     use super::*;
 
-    const GOOD: Holds = Holds::Hash([1; 32]);
-    const BAD: Holds = Holds::Hash([2; 32]);
-    const OTHER: Holds = Holds::Hash([3; 32]);
+    const GOOD: HashStatus = HashStatus::Hash([1; 32]);
+    const BAD: HashStatus = HashStatus::Hash([2; 32]);
+    const OTHER: HashStatus = HashStatus::Hash([3; 32]);
 
     fn name(id: usize) -> MemberName {
         MemberName::parse(&format!("node-{id}")).expect("a name")
     }
 
     /// The verdict of each node that has a hash. Node 1 proposed the comparison.
-    fn verdicts(holds: &[Holds], learners: &[usize]) -> Vec<Verdict> {
-        let report = |(i, holds): (usize, &Holds)| Report {
+    fn verdicts(statuses: &[HashStatus], learners: &[usize]) -> Vec<Verdict> {
+        let report = |(i, status): (usize, &HashStatus)| Report {
             id: MemberId(i as u64 + 1),
             name: name(i + 1),
             voter: !learners.contains(&(i + 1)),
-            holds: *holds,
+            status: *status,
         };
-        let reports: Vec<Report> = holds.iter().enumerate().map(report).collect();
-        let own = holds.iter().filter_map(|holds| match holds {
-            Holds::Hash(hash) => Some(*hash),
+        let reports: Vec<Report> = statuses.iter().enumerate().map(report).collect();
+        let own = statuses.iter().filter_map(|status| match status {
+            HashStatus::Hash(hash) => Some(*hash),
             _ => None,
         });
         own.map(|mine| compare_hashes(mine, MemberId(1), &reports)).collect()
@@ -136,47 +136,47 @@ mod tests {
     #[test]
     fn the_minority_is_wrong_whoever_leads() {
         assert_eq!(verdicts(&[GOOD; 3], &[]), [Verdict::Agrees, Verdict::Agrees, Verdict::Agrees]);
-        let told = Verdict::OthersDiffer(vec![name(2)]);
+        let others_differ = Verdict::OthersDiffer(vec![name(2)]);
         let alarm = Verdict::Differs(vec![name(1), name(3)]);
-        assert_eq!(verdicts(&[GOOD, BAD, GOOD], &[]), [told.clone(), alarm, told]);
-        let told = Verdict::OthersDiffer(vec![name(1)]);
+        assert_eq!(verdicts(&[GOOD, BAD, GOOD], &[]), [others_differ.clone(), alarm, others_differ]);
+        let others_differ = Verdict::OthersDiffer(vec![name(1)]);
         let alarm = Verdict::Differs(vec![name(2), name(3)]);
-        assert_eq!(verdicts(&[BAD, GOOD, GOOD], &[]), [alarm, told.clone(), told]);
+        assert_eq!(verdicts(&[BAD, GOOD, GOOD], &[]), [alarm, others_differ.clone(), others_differ]);
     }
 
     #[test]
     fn a_majority_needs_nobody_else() {
-        for missing in [Holds::NotYet, Holds::Nothing] {
+        for missing in [HashStatus::Pending, HashStatus::Unavailable] {
             assert_eq!(verdicts(&[GOOD, missing, GOOD], &[]), [Verdict::Agrees, Verdict::Agrees]);
         }
-        assert!(Verdict::Agrees.is_settled() && !Verdict::NoAnswer.is_settled());
+        assert!(Verdict::Agrees.is_final() && !Verdict::NoAnswer.is_final());
     }
 
     #[test]
-    fn without_a_majority_the_leader_is_believed() {
+    fn without_a_majority_the_leader_is_trusted() {
         let two = verdicts(&[GOOD, BAD], &[]);
         assert_eq!(two, [Verdict::Disputed(vec![name(2)]), Verdict::DiffersFromLeader(name(1))]);
-        let one_down = verdicts(&[GOOD, BAD, Holds::NotYet], &[]);
+        let one_down = verdicts(&[GOOD, BAD, HashStatus::Pending], &[]);
         assert_eq!(one_down, two);
         // All three states differ.
         let all = verdicts(&[GOOD, BAD, OTHER], &[]);
         assert_eq!(all[0], Verdict::Disputed(vec![name(2), name(3)]));
         assert_eq!(all[1..], [Verdict::DiffersFromLeader(name(1)), Verdict::DiffersFromLeader(name(1))]);
-        // The leader does not answer, so no member is believed and no member stops.
-        let leaderless = verdicts(&[Holds::NotYet, GOOD, BAD], &[]);
+        // The leader does not answer, so no member is trusted and no member stops.
+        let leaderless = verdicts(&[HashStatus::Pending, GOOD, BAD], &[]);
         assert_eq!(leaderless, [Verdict::Disputed(vec![name(3)]), Verdict::Disputed(vec![name(2)])]);
     }
 
     #[test]
-    fn nobody_contradicts_and_nobody_confirms() {
-        assert_eq!(verdicts(&[GOOD, Holds::NotYet, Holds::NotYet], &[]), [Verdict::NoAnswer]);
+    fn without_responses_only_a_single_voter_has_a_verdict() {
+        assert_eq!(verdicts(&[GOOD, HashStatus::Pending, HashStatus::Pending], &[]), [Verdict::NoAnswer]);
         assert_eq!(verdicts(&[GOOD], &[]), [Verdict::Agrees], "alone it is the majority");
     }
 
     #[test]
-    fn learners_are_judged_and_judge_nobody() {
-        let judged = verdicts(&[GOOD, GOOD, GOOD, BAD], &[4]);
-        assert_eq!(judged[3], Verdict::Differs(vec![name(1), name(2), name(3)]));
+    fn learners_are_checked_but_do_not_count_towards_a_majority() {
+        let results = verdicts(&[GOOD, GOOD, GOOD, BAD], &[4]);
+        assert_eq!(results[3], Verdict::Differs(vec![name(1), name(2), name(3)]));
         assert_eq!(verdicts(&[GOOD, BAD, BAD], &[2, 3])[0], Verdict::OthersDiffer(vec![name(2), name(3)]));
     }
 }

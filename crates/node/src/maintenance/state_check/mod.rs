@@ -1,19 +1,19 @@
 //! The alarm for silent corruption: the replicas compare their states by themselves.
 //!
 //! All replicas apply the same log, so they must have the same state after the same entry. If a
-//! disk or a bug damages one of them, nobody would notice until a client reads wrong data. So the
+//! disk or a bug corrupts one of them, nobody would notice until a client reads wrong data. So the
 //! nodes compare hashes:
 //!
 //! 1. At intervals the leader proposes a mark (`StateCheck`), a log entry that changes nothing
 //!    ([`StateComparer::propose_marks`]).
-//! 2. Every node that applies the mark keeps a view of its table as it is right after that entry,
+//! 2. Every node that applies the mark keeps a view of its database as it is right after that entry,
 //!    whatever is written later (`hash` in `bellwether_store`). The node reads this view in small steps
 //!    with pauses and computes a hash ([`StateComparer::compare`]). Apply does not wait for that.
-//! 3. Each node asks all others for their hash at the mark, and judges only itself (`judge`). A
+//! 3. Each node asks all others for their hash at the mark, and evaluates only its own state (`verdict`). A
 //!    node raises the alarm if its state differs from the majority's. If there is no majority, a
 //!    node raises the alarm if its state differs from the leader's.
 //! 4. A node in alarm ([`Alarm`]) serves no clients and gives up the leadership (`leader_transfer`),
-//!    also after a restart. It still votes and acknowledges entries, because its log is sound
+//!    also after a restart. It still votes and acknowledges entries, because its log is intact
 //!    (docs/adr/0009).
 //!
 //! The contents of the hash are defined in `bellwether_store`. `bellwether_raft` limits what a node in alarm
@@ -45,7 +45,7 @@ use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher, S
 
 use self::judge::Verdict;
 
-/// The pause between two steps of reading the table: at least `MIN_PAUSE`, and `PAUSE_SHARE` times
+/// The pause between two steps of reading the database: at least `MIN_PAUSE`, and `PAUSE_SHARE` times
 /// as long as the last step took. So a comparison takes a tenth of one core at most.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 const PAUSE_SHARE: u32 = 9;
@@ -54,9 +54,9 @@ const KEPT_HASHES: usize = 16;
 /// How long the leader's next mark waits at most until the leader has compared its state at the
 /// last one. If marks came faster than that, nodes would skip some of them, and not all nodes the
 /// same ones.
-const COMPARED_WITHIN: Duration = Duration::from_secs(30);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The knowledge that this node has about its own state.
+/// The results of this node's recent state checks.
 pub struct Checks {
     /// False if this node neither asks other members nor answers them.
     on: bool,
@@ -80,7 +80,7 @@ impl Checks {
         known.push_back((at, hash));
     }
 
-    /// The answer to another member that asks for the hash at a mark.
+    /// The response to another member that asks for the hash at a mark.
     pub fn hash_at(&self, at: LogId, format: u32) -> Answer {
         let known = self.known.lock();
         let found = known.iter().find(|(known, _)| *known == at);
@@ -123,12 +123,12 @@ impl StateComparer {
                 continue;
             }
             // If this mark fails, the next one will do.
-            let _ = tokio::time::timeout(COMPARED_WITHIN, self.one_mark()).await;
+            let _ = tokio::time::timeout(COMPARE_TIMEOUT, self.propose_mark()).await;
         }
     }
 
     /// Proposes a mark. Returns when this node has compared its state at that mark.
-    async fn one_mark(&self) -> Result<(), ProposeError> {
+    async fn propose_mark(&self) -> Result<(), ProposeError> {
         let mark = command::Op::StateCheck(StateCheck { leader: self.consensus.me().0 });
         let encoded = batch::encode(vec![Command::from(mark)], 0, self.clocks.now());
         let (at, _) = self.consensus.propose(encoded, None).await?;
@@ -143,8 +143,8 @@ impl StateComparer {
         while let Some(marked) = marks.recv().await {
             let (at, proposer) = (marked.at, marked.proposer);
             match hash(&self.workers, marked).await {
-                None => tracing::warn!("cannot read the table: this comparison is skipped"),
-                // The node starts again, and repairs its table. An alarm would outlast that.
+                None => tracing::warn!("cannot read the database: this comparison is skipped"),
+                // The node restarts and repairs its database. An alarm would outlast that.
                 Some(Err(_)) if self.store.damage_found().is_some() => return,
                 Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)).await,
                 Some(Ok(hash)) => {
@@ -179,14 +179,14 @@ impl StateComparer {
             Verdict::DiffersFromLeader(name) => self.raise(Alarm::differs_from_leader(at, name)).await,
         }
         if matches!(verdict, Verdict::Agrees | Verdict::OthersDiffer(_)) {
-            self.lift_a_doubt(at).await;
+            self.clear_uncertain_alarm(at).await;
         }
     }
 
     /// Stores the alarm on disk, and stops serving and leading.
     async fn raise(&self, alarm: Alarm) {
         tracing::error!("ALARM: {alarm}");
-        // A certain alarm keeps its first text.
+        // A certain alarm keeps its first message.
         if self.health.alarm().is_some_and(|known| known.certain || !alarm.certain) {
             return;
         }
@@ -195,7 +195,7 @@ impl StateComparer {
 
     /// Lifts an alarm that was raised without a majority. A majority now has the same state as this
     /// node.
-    async fn lift_a_doubt(&self, at: LogId) {
+    async fn clear_uncertain_alarm(&self, at: LogId) {
         if self.health.alarm().is_some_and(|alarm| !alarm.certain) {
             tracing::warn!(
                 "the alarm has ended: after log entry {at} a majority has the same data as this node"
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_told_while_it_is_kept_and_asked_for_again_until_it_is_passed() {
+    fn a_hash_is_served_while_cached_and_pending_until_its_mark_is_passed() {
         let checks = Checks::new(Duration::from_secs(1));
         let format = STATE_HASH_FORMAT;
         assert_eq!(checks.hash_at(at(5), format), Answer::Later(true));

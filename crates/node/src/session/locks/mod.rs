@@ -33,7 +33,7 @@ use super::{ReadOptions, Session, WriteOptions, Written};
 
 /// The lease of a contender that brings none gets this time to live, as in etcd.
 const OWN_LEASE_TTL_S: i64 = 60;
-/// A lease is renewed this many times while it lives once, so it survives two missed renewals.
+/// A lease is renewed this many times per TTL, so it survives two missed renewals.
 const RENEWALS: u32 = 3;
 /// The most changes that an observer reads at once.
 const OBSERVED_AT_ONCE: PageLimit = PageLimit { rows: 1024, bytes: 1 << 20 };
@@ -147,14 +147,14 @@ impl Session {
     /// Takes a place in the queue `name`, or finds the place that the lease already has. Lease 0: a
     /// lease is made for the place.
     pub async fn line_up(&self, name: &[u8], lease: i64, value: Bytes, timeout: Duration) -> Result<LinedUp> {
-        let line = Queue::of(name);
+        let queue = Queue::of(name);
         if lease != 0 {
-            return self.take_place(&line, lease, false, value, timeout).await;
+            return self.take_place(&queue, lease, false, value, timeout).await;
         }
         let options = WriteOptions::committed(timeout);
         let (lease, granted) = self.grant_lease(None, OWN_LEASE_TTL_S, options).await?;
         granted.applied()?;
-        let taken = self.take_place(&line, lease, true, value, timeout).await;
+        let taken = self.take_place(&queue, lease, true, value, timeout).await;
         if taken.is_err() {
             // The caller does not know this lease. If it cannot be revoked, it ends by itself.
             let _ = self.revoke_lease(lease, options).await;
@@ -164,18 +164,18 @@ impl Session {
 
     async fn take_place(
         &self,
-        line: &Queue,
+        queue: &Queue,
         lease: i64,
         own_lease: bool,
         value: Bytes,
         timeout: Duration,
     ) -> Result<LinedUp> {
-        let key = line.key(lease);
-        let txn = line.line_up(&key, lease, value);
+        let key = queue.key(lease);
+        let txn = queue.line_up(&key, lease, value);
         let (done, at) = self.txn(txn, WriteOptions::committed(timeout)).await.and_then(Written::applied)?;
         let TxnDone { revision, succeeded, replies } = done;
-        let odd = || Error::Unknown { why: "a place in line was answered with another reply".to_owned() };
-        let [own, TxnReply::Range(head)] = &replies[..] else { return Err(odd()) };
+        let unexpected_reply = || Error::Unknown { why: "the request to join the queue got an unexpected reply".to_owned() };
+        let [own, TxnReply::Range(head)] = &replies[..] else { return Err(unexpected_reply()) };
         let found = match own {
             TxnReply::Range(found) => found.kvs.first().cloned(),
             _ => None,
@@ -183,7 +183,7 @@ impl Session {
         let created = match (succeeded, &found) {
             (true, _) => revision,
             (false, Some(found)) => found.create_revision,
-            (false, None) => return Err(odd()),
+            (false, None) => return Err(unexpected_reply()),
         };
         let first = head.kvs.first().is_none_or(|head| head.create_revision == created);
         let place =
@@ -203,20 +203,20 @@ impl Session {
     /// This member's store is enough to decide that, even if it is behind: no contender can come in
     /// before this place, and a deleted key does not come back.
     pub async fn await_turn(&self, name: &[u8], place: &Place, timeout: Duration) -> Result<()> {
-        let line = Queue::of(name);
+        let queue = Queue::of(name);
         let min_revision = Some(place.created);
         let options =
             ReadOptions { consistency: Consistency::Local, min_revision, timeout, awaits_leader: false };
         self.readable(options).await?;
-        let node = self.authorize("watch", Access::Read(&line.range()))?;
-        while let Some(before) = line.before(&node.store, place.created).map_err(|error| error.at(None))? {
-            // Watch first, then look: otherwise a deletion in between would wake nobody.
+        let node = self.authorize("watch", Access::Read(&queue.range()))?;
+        while let Some(before) = queue.before(&node.store, place.created).map_err(|error| error.at(None))? {
+            // Watch first, then check: otherwise a deletion in between would wake nobody.
             let mut deletions = deletions_of(&node.contenders, [&before.key, &place.key])?;
-            let exists = |key, created| is_there(&node.store, key, created).map_err(|error| error.at(None));
+            let exists = |key, created| key_exists(&node.store, key, created).map_err(|error| error.at(None));
             if exists(&before.key, before.create_revision)? && exists(&place.key, place.created)? {
                 deletions.next().await.map_err(|_| {
                     node.health
-                        .require_sound()
+                        .require_no_alarm()
                         .and(node.health.require_not_held())
                         .err()
                         .unwrap_or(Error::Stopping)
@@ -233,7 +233,7 @@ impl Session {
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
         let store = &self.authorize("get", Access::ReadKey(&place.key))?.store;
-        is_there(store, &place.key, place.created).map_err(|error| error.at(None))
+        key_exists(store, &place.key, place.created).map_err(|error| error.at(None))
     }
 
     /// Keeps the lease of this place alive, and returns when it is lost. Never returns for a lease that its client
@@ -305,8 +305,8 @@ impl Session {
     /// number of all contenders.
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
         self.readable(ReadOptions::newest(is_planted(Bug::ElectionReadLocally), timeout)).await?;
-        let line = Queue::of(name);
-        let head = line.head(&self.authorize("range", Access::Read(&line.range()))?.store);
+        let queue = Queue::of(name);
+        let head = queue.head(&self.authorize("range", Access::Read(&queue.range()))?.store);
         head.map_err(|error| error.at(None))
     }
 
@@ -323,10 +323,10 @@ impl Session {
 
     /// Waits until the election has a leader.
     pub async fn next_leader(&self, name: &[u8]) -> Result<LeaderSeen> {
-        let line = Queue::of(name);
-        let node = self.authorize("watch", Access::Read(&line.range()))?;
-        let seen = node.reads.look_until(|store| line.leads(store)).await?;
-        self.authorize("watch", Access::Read(&line.range()))?;
+        let queue = Queue::of(name);
+        let node = self.authorize("watch", Access::Read(&queue.range()))?;
+        let seen = node.reads.poll_until(|store| queue.leads(store)).await?;
+        self.authorize("watch", Access::Read(&queue.range()))?;
         seen.map_err(|error| error.at(None))
     }
 
@@ -336,13 +336,13 @@ impl Session {
     pub async fn next_value(&self, seen: &mut LeaderSeen) -> Result<Option<KeyValue>> {
         let key = seen.leader.key.clone();
         let next =
-            self.authorize("watch", Access::ReadKey(&key))?.reads.look_until(|_| next_value(seen)).await?;
+            self.authorize("watch", Access::ReadKey(&key))?.reads.poll_until(|_| next_value(seen)).await?;
         self.authorize("watch", Access::ReadKey(&key))?;
         next.map_err(|error| error.at(None))
     }
 }
 
-fn is_there(store: &Store, key: &[u8], created: Revision) -> Result<bool, ReadError> {
+fn key_exists(store: &Store, key: &[u8], created: Revision) -> Result<bool, ReadError> {
     Ok(store.get(key, None)?.is_some_and(|now| now.create_revision == created))
 }
 
@@ -385,11 +385,11 @@ mod tests {
 
     #[test]
     fn keys_are_named_as_etcd_names_them() {
-        let line = Queue::of(b"jobs");
-        assert_eq!(line.key(0x7fa), "jobs/7fa");
-        assert_eq!(line.key(-95), "jobs/-5f");
-        assert_eq!(line.key(i64::MIN), "jobs/-8000000000000000");
-        assert_eq!(line.range(), KeyRange::Between("jobs/".into(), "jobs0".into()));
+        let queue = Queue::of(b"jobs");
+        assert_eq!(queue.key(0x7fa), "jobs/7fa");
+        assert_eq!(queue.key(-95), "jobs/-5f");
+        assert_eq!(queue.key(i64::MIN), "jobs/-8000000000000000");
+        assert_eq!(queue.range(), KeyRange::Between("jobs/".into(), "jobs0".into()));
         assert_eq!(Queue::of(b"").range(), KeyRange::Between("/".into(), "0".into()));
     }
 }

@@ -28,14 +28,14 @@ impl Default for Limits {
 }
 
 /// A store whose log entries come from the test.
-struct Bench {
+struct Fixture {
     store: Store,
     next: u64,
     /// The disk under the store.
     _disk: FakeDisk,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let disk = FakeDisk::new();
         let workers = Workers::Tasks { delay: || Duration::ZERO };
@@ -56,7 +56,7 @@ impl Bench {
     }
 
     /// Replaces this store by a snapshot of another one.
-    async fn install(&mut self, from: &Bench) {
+    async fn install(&mut self, from: &Fixture) {
         from.flush().await;
         let mut image = from.store.image().expect("an image");
         let mut writer = self.store.receive().expect("receives");
@@ -68,9 +68,9 @@ impl Bench {
     }
 }
 
-fn hub(bench: &Bench, limits: Limits) -> (Hub, Arc<Metrics>) {
+fn hub(fixture: &Fixture, limits: Limits) -> (Hub, Arc<Metrics>) {
     let metrics = Arc::new(Metrics::default());
-    (Hub::new(bench.store.clone(), metrics.clone(), limits), metrics)
+    (Hub::new(fixture.store.clone(), metrics.clone(), limits), metrics)
 }
 
 fn feed_all(hub: &Hub) {
@@ -137,15 +137,15 @@ fn decode(events: &[Bytes]) -> Vec<Event> {
 }
 
 /// One string for each delivery: the values of its puts, and `-` for each delete.
-fn told(deliveries: &[Delivery]) -> Vec<String> {
+fn summarize(deliveries: &[Delivery]) -> Vec<String> {
     let word = |event: Event| match event.r#type() {
         EventType::Put => String::from_utf8_lossy(&event.kv.unwrap_or_default().value).into_owned(),
         EventType::Delete => "-".to_owned(),
     };
-    let told = deliveries.iter().map(|delivery| match delivery {
+    let summaries = deliveries.iter().map(|delivery| match delivery {
         Delivery::Events { events, .. } => decode(events).into_iter().map(word).collect::<Vec<_>>().join(" "),
         Delivery::Progress { id, revision } => format!("progress {id:?} {revision}"),
         Delivery::Compacted { oldest, .. } => format!("compacted {oldest}"),
     });
-    told.collect()
+    summaries.collect()
 }

@@ -1,4 +1,4 @@
-//! Random histories with random watchers. Each watcher must be told exactly what happened to its
+//! Random histories with random watchers. Each watcher must receive exactly what happened to its
 //! keys since its start, in order and in whole revisions. This holds for slow readers too, and when
 //! compaction passes a watcher or a snapshot replaces the store.
 
@@ -104,7 +104,7 @@ fn step() -> impl Strategy<Value = HistoryStep> {
 
 /// A change of one key at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Happened {
+struct ModelEvent {
     revision: Revision,
     key: Bytes,
     /// `None`: the key was deleted.
@@ -115,7 +115,7 @@ struct Happened {
 #[derive(Default)]
 struct Model {
     live: BTreeMap<Bytes, Bytes>,
-    history: Vec<Happened>,
+    history: Vec<ModelEvent>,
     revision: Revision,
     compacted: Revision,
 }
@@ -153,33 +153,33 @@ impl Model {
             Some(value) => self.live.insert(key.clone(), value.clone()),
             None => self.live.remove(&key),
         };
-        self.history.push(Happened { revision, key, value, previous });
+        self.history.push(ModelEvent { revision, key, value, previous });
         self.revision = revision;
     }
 
-    /// The changes that a watcher must be told for the revisions `from` to `upto`, both included.
-    fn events(&self, subject: &Subject, from: Revision, upto: Revision) -> Vec<Happened> {
-        let of_interest = |happened: &&Happened| {
+    /// The changes that a watcher must receive for the revisions `from` to `upto`, both included.
+    fn events(&self, subject: &Subject, from: Revision, upto: Revision) -> Vec<ModelEvent> {
+        let of_interest = |happened: &&ModelEvent| {
             let kind = if happened.value.is_some() { subject.puts } else { subject.deletes };
             kind && subject.range.contains(&happened.key) && (from..=upto).contains(&happened.revision)
         };
         let found = self.history.iter().filter(of_interest).cloned();
         found
-            .map(|event| Happened { previous: event.previous.filter(|_| subject.previous), ..event })
+            .map(|event| ModelEvent { previous: event.previous.filter(|_| subject.previous), ..event })
             .collect()
     }
 }
 
-/// A watch, and everything that it has been told.
-struct Watched {
+/// A watch, and everything that it has received.
+struct WatchRecord {
     stream: usize,
     id: i64,
     subject: Subject,
     start: Revision,
     /// The watch did not ask for past revisions.
     from_now: bool,
-    told: Vec<Happened>,
-    /// The last revision that the watch was told.
+    received: Vec<ModelEvent>,
+    /// The last revision that the watch received.
     last: Revision,
     end: Option<End>,
 }
@@ -190,13 +190,13 @@ enum End {
 }
 
 struct Scenario {
-    leader: Bench,
-    member: Bench,
+    leader: Fixture,
+    member: Fixture,
     cut_off: bool,
     model: Model,
     hub: Hub,
     streams: Vec<WatchStream>,
-    watched: Vec<Watched>,
+    watched: Vec<WatchRecord>,
 }
 
 /// Limits so small that watchers often fall out of the window.
@@ -213,7 +213,7 @@ fn small_limits() -> Limits {
 
 impl Scenario {
     fn new(limits: Limits) -> Self {
-        let (leader, member) = (Bench::new(), Bench::new());
+        let (leader, member) = (Fixture::new(), Fixture::new());
         let (hub, _) = hub(&member, limits);
         let streams = (0..STREAMS).map(|_| hub.open_stream().expect("room")).collect();
         let model = Model { revision: 1, ..Model::default() };
@@ -257,7 +257,7 @@ impl Scenario {
                 let stream = stream.index(STREAMS);
                 for _ in 0..*count {
                     let Some(delivery) = take(&self.streams[stream]) else { break };
-                    self.hear(stream, delivery);
+                    self.receive(stream, delivery);
                 }
             }
         }
@@ -271,14 +271,14 @@ impl Scenario {
         };
         let id = self.streams[stream].create(spec(subject.clone(), asked)).expect("room").id;
         let start = asked.unwrap_or(current + 1);
-        let (subject, from_now, told) = (subject.clone(), start > current, Vec::new());
-        self.watched.push(Watched { stream, id, subject, start, from_now, told, last: 0, end: None });
+        let (subject, from_now, received) = (subject.clone(), start > current, Vec::new());
+        self.watched.push(WatchRecord { stream, id, subject, start, from_now, received, last: 0, end: None });
     }
 
     fn cancel(&mut self, stream: usize, watch: &Index) {
         let live =
             self.watched.iter_mut().filter(|watched| watched.stream == stream && watched.end.is_none());
-        let mut live: Vec<&mut Watched> = live.collect();
+        let mut live: Vec<&mut WatchRecord> = live.collect();
         if live.is_empty() {
             return;
         }
@@ -287,8 +287,8 @@ impl Scenario {
         live[chosen].end = Some(End::Cancelled);
     }
 
-    fn hear(&mut self, stream: usize, delivery: Delivery) {
-        let mut live: Vec<&mut Watched> = self
+    fn receive(&mut self, stream: usize, delivery: Delivery) {
+        let mut live: Vec<&mut WatchRecord> = self
             .watched
             .iter_mut()
             .filter(|watched| watched.stream == stream && watched.end.is_none())
@@ -298,11 +298,11 @@ impl Scenario {
             Delivery::Events { id, events, revision, .. } => {
                 let place = place(id);
                 let watched = &mut live[place];
-                let told = happened(&events);
-                let first = told.first().expect("events").revision;
+                let received = decode_model_events(&events);
+                let first = received.first().expect("events").revision;
                 assert!(first > watched.last, "a revision in two responses");
-                watched.last = told.last().expect("events").revision;
-                watched.told.extend(told);
+                watched.last = received.last().expect("events").revision;
+                watched.received.extend(received);
                 watched.check_upto(&self.model, revision);
             }
             Delivery::Progress { id: None, revision } => {
@@ -316,12 +316,12 @@ impl Scenario {
         }
     }
 
-    /// Reads all streams to the end and checks that each watch was told everything.
+    /// Reads all streams to the end and checks that each watch received everything.
     fn check(&mut self) {
         feed_all(&self.hub);
         for stream in 0..STREAMS {
             while let Some(delivery) = take(&self.streams[stream]) {
-                self.hear(stream, delivery);
+                self.receive(stream, delivery);
             }
         }
         let revision = self.member.store.revision();
@@ -334,7 +334,7 @@ impl Scenario {
                     assert!(oldest <= self.model.compacted);
                     // The cancelled watch must have missed events, or have asked for compacted ones.
                     let missing = self.model.events(&watched.subject, watched.start, revision);
-                    assert!(missing.len() > watched.told.len() || watched.start < oldest);
+                    assert!(missing.len() > watched.received.len() || watched.start < oldest);
                 }
             }
         }
@@ -342,37 +342,37 @@ impl Scenario {
     }
 }
 
-impl Watched {
+impl WatchRecord {
     fn check_upto(&self, model: &Model, revision: Revision) {
-        // The watch may already have been told newer revisions.
+        // The watch may already have received newer revisions.
         let expected = model.events(&self.subject, self.start, revision.max(self.last));
         self.compare(model, &expected);
     }
 
     fn check_prefix(&self, model: &Model, revision: Revision) {
         let expected = model.events(&self.subject, self.start, revision);
-        let whole = expected.get(self.told.len()).is_none_or(|next| next.revision > self.last);
+        let whole = expected.get(self.received.len()).is_none_or(|next| next.revision > self.last);
         assert!(whole, "a revision was cut");
-        self.compare(model, &expected[..self.told.len()]);
+        self.compare(model, &expected[..self.received.len()]);
     }
 
-    fn compare(&self, model: &Model, expected: &[Happened]) {
-        let bare = |event: &Happened| Happened { previous: None, ..event.clone() };
-        let all_bare = |events: &[Happened]| events.iter().map(bare).collect::<Vec<_>>();
-        assert_eq!(all_bare(&self.told), all_bare(expected), "watch of {:?}", self.subject);
-        for (told, expected) in self.told.iter().zip(expected) {
+    fn compare(&self, model: &Model, expected: &[ModelEvent]) {
+        let bare = |event: &ModelEvent| ModelEvent { previous: None, ..event.clone() };
+        let all_bare = |events: &[ModelEvent]| events.iter().map(bare).collect::<Vec<_>>();
+        assert_eq!(all_bare(&self.received), all_bare(expected), "watch of {:?}", self.subject);
+        for (received, expected) in self.received.iter().zip(expected) {
             // The replaced value may have been compacted before the event was made.
-            let gone = told.previous.is_none() && told.revision <= model.compacted;
-            assert!(gone || told.previous == expected.previous, "{told:?} instead of {expected:?}");
+            let gone = received.previous.is_none() && received.revision <= model.compacted;
+            assert!(gone || received.previous == expected.previous, "{received:?} instead of {expected:?}");
         }
     }
 }
 
-fn happened(events: &[Bytes]) -> Vec<Happened> {
+fn decode_model_events(events: &[Bytes]) -> Vec<ModelEvent> {
     let happened = decode(events).into_iter().map(|event| {
         let is_put = event.r#type() == EventType::Put;
         let kv = event.kv.expect("a key");
-        Happened {
+        ModelEvent {
             revision: kv.mod_revision.cast_unsigned(),
             key: kv.key,
             value: is_put.then_some(kv.value),
@@ -407,7 +407,7 @@ proptest! {
         // A snapshot from another member may lack changes that are compacted there.
         let own = steps.into_iter().filter(|step| !matches!(step, HistoryStep::CutOff | HistoryStep::Install));
         let scenario = run_history(Limits { window_bytes: usize::MAX, ..small_limits() }, own.collect());
-        let overtaken = |watched: &&Watched| watched.from_now && matches!(watched.end, Some(End::Compacted(_)));
+        let overtaken = |watched: &&WatchRecord| watched.from_now && matches!(watched.end, Some(End::Compacted(_)));
         assert_eq!(scenario.watched.iter().filter(overtaken).count(), 0);
     }
 }
