@@ -1,37 +1,37 @@
 //! Joins the facts of all members into one view of the cluster.
 //!
-//! Members may disagree, for example in a partition. The leader of the newest term then decides who is a member
-//! and who answers. Without a leader, the node with the newest term has the list of members.
+//! Members may disagree, for example in a partition. The leader of the newest term then decides which nodes are
+//! members and which of them are reachable. Without a leader, the node with the newest term has the list of members.
 
 use crate::facts::{Attempt, Facts, Latency, Member, Refusal, Survey};
 use crate::rules::{disk, lag, process};
 use crate::words;
 
-/// A latency from fewer operations may be chance.
+/// A latency that is measured over fewer operations may be noise.
 const MIN_OPERATIONS: u64 = 3;
 
 pub struct Cluster<'a> {
     pub survey: &'a Survey,
     /// The nodes that have reported, each once.
     pub nodes: Vec<&'a Facts>,
-    /// Nodes of another cluster than that of the first ready node.
-    pub strangers: Vec<&'a Facts>,
+    /// Nodes whose cluster id differs from that of the first ready node.
+    pub foreign_nodes: Vec<&'a Facts>,
     pub leader: Option<&'a Facts>,
     pub members: &'a [Member],
     flags: &'a [String],
 }
 
-/// The milliseconds of a latency that rests on enough operations.
+/// The latency in milliseconds, if it was measured over enough operations.
 pub fn measured(latency: Option<Latency>) -> Option<f64> {
     latency.filter(|latency| latency.count >= MIN_OPERATIONS).map(|latency| latency.ms)
 }
 
 impl<'a> Cluster<'a> {
     pub fn of(survey: &'a Survey, flags: &'a [String]) -> Self {
-        // A node that serves nobody must not stand for the cluster.
+        // Prefer the cluster id of a ready node, because a node that serves no clients may have the wrong one.
         let serving = survey.facts.iter().filter(|facts| facts.not_ready.is_none());
         let id = serving.chain(&survey.facts).find_map(|facts| facts.cluster_id.as_ref());
-        let (mut nodes, strangers): (Vec<_>, _) = survey
+        let (mut nodes, foreign_nodes): (Vec<_>, _) = survey
             .facts
             .iter()
             .partition(|facts| facts.cluster_id.is_none() || facts.cluster_id.as_ref() == id);
@@ -41,7 +41,7 @@ impl<'a> Cluster<'a> {
         let leader = nodes.iter().copied().filter(|facts| facts.leads()).max_by_key(|facts| facts.term);
         let newest = leader.or_else(|| nodes.iter().copied().max_by_key(|facts| facts.term));
         let members = newest.map_or(&[][..], |facts| &facts.members);
-        Self { survey, nodes, strangers, leader, members, flags }
+        Self { survey, nodes, foreign_nodes, leader, members, flags }
     }
 
     pub fn facts_of(&self, member: &Member) -> Option<&'a Facts> {
@@ -60,29 +60,29 @@ impl<'a> Cluster<'a> {
     }
 
     /// Whether `from` says that `to` does not answer.
-    pub fn misses(&self, from: &Member, to: &Member) -> bool {
+    pub fn cannot_reach(&self, from: &Member, to: &Member) -> bool {
         self.link(from, to).is_some_and(|seen| seen.silent)
     }
 
     /// Whether a node with the member's name runs without the member's data: it has started on an empty directory,
     /// and may already have joined again as a learner.
-    pub fn is_emptied(&self, member: &Member) -> bool {
+    pub fn is_wiped(&self, member: &Member) -> bool {
         if self.facts_of(member).is_some() {
             return false;
         }
-        let is_in_its_place = |facts: &&Facts| {
-            // A former self is still a member, while its successor is one, too.
-            let is_former_self = self.members.iter().any(|other| facts.is(other) && other.voter);
-            facts.node_id == member.node_id && !is_former_self
+        let has_replaced_it = |facts: &&Facts| {
+            // A rejoined node is listed under both its old and its new incarnation for a while.
+            let is_another_voter = self.members.iter().any(|other| facts.is(other) && other.voter);
+            facts.node_id == member.node_id && !is_another_voter
         };
-        let has_successor = self.members.iter().any(|other| {
-            other.node_id == member.node_id && member.voter && !other.voter && self.is_heard(other)
+        let has_rejoined = self.members.iter().any(|other| {
+            other.node_id == member.node_id && member.voter && !other.voter && self.is_reachable(other)
         });
-        let says_so = self.views_of(member).any(|seen| seen.silent && seen.refusal == Some(Refusal::NoData));
-        self.nodes.iter().any(is_in_its_place) || has_successor || says_so
+        let refuses_without_data = self.views_of(member).any(|seen| seen.silent && seen.refusal == Some(Refusal::NoData));
+        self.nodes.iter().any(has_replaced_it) || has_rejoined || refuses_without_data
     }
 
-    fn is_heard(&self, member: &Member) -> bool {
+    fn is_reachable(&self, member: &Member) -> bool {
         match self.leader {
             Some(_) => !member.silent,
             None => self.views_of(member).any(|seen| !seen.silent),
@@ -94,14 +94,14 @@ impl<'a> Cluster<'a> {
         let refuses =
             |seen: &Member| matches!(seen.refusal, Some(Refusal::OtherSecret | Refusal::Certificate));
         let runs =
-            self.facts_of(member).is_some() || self.is_emptied(member) || self.views_of(member).any(refuses);
-        !self.is_heard(member) && !runs && !self.survey.outdated.contains(&member.node_id)
+            self.facts_of(member).is_some() || self.is_wiped(member) || self.views_of(member).any(refuses);
+        !self.is_reachable(member) && !runs && !self.survey.outdated.contains(&member.node_id)
     }
 
     /// Whether the member has a fault of its own that keeps it from answering the others.
     pub fn is_stuck(&self, member: &Member) -> bool {
         let is_stuck = |facts| disk::hangs(facts) || process::is_core_stuck(facts);
-        self.is_down(member) || self.is_emptied(member) || self.facts_of(member).is_some_and(is_stuck)
+        self.is_down(member) || self.is_wiped(member) || self.facts_of(member).is_some_and(is_stuck)
     }
 
     pub fn voters(&self) -> usize {
@@ -113,17 +113,17 @@ impl<'a> Cluster<'a> {
     }
 
     /// Whether the member could help to commit a write now.
-    pub fn works(&self, member: &Member) -> bool {
+    pub fn is_working(&self, member: &Member) -> bool {
         let is_left_behind = match self.leader {
             Some(_) => member.silent || lag::is_behind(member),
-            None => self.views_of(member).next().is_some() && !self.is_heard(member),
+            None => self.views_of(member).next().is_some() && !self.is_reachable(member),
         };
         let has_stopped = self.facts_of(member).is_some_and(|facts| facts.has_stopped_applying);
         !self.is_stuck(member) && !is_left_behind && !has_stopped
     }
 
     pub fn working_voters(&self) -> usize {
-        self.members.iter().filter(|member| member.voter && self.works(member)).count()
+        self.members.iter().filter(|member| member.voter && self.is_working(member)).count()
     }
 
     /// A leader that the client cannot ask counts, too, if a follower knows it.
@@ -132,16 +132,16 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn failures_tolerated(&self) -> Option<usize> {
-        let is_safe = self.has_quorum() && !self.has_estranged_majority();
+        let is_safe = self.has_quorum() && !self.has_partial_partition();
         let spare = if is_safe { self.working_voters() - self.majority() } else { 0 };
         (!self.members.is_empty()).then_some(spare)
     }
 
-    /// Whether a failure could leave two voters that are a majority, but cannot talk to each other. In a larger
-    /// majority, a third member can lead both.
-    fn has_estranged_majority(&self) -> bool {
-        let working = || self.members.iter().filter(|member| member.voter && self.works(member));
-        self.majority() == 2 && working().any(|from| working().any(|to| self.misses(from, to)))
+    /// Whether a failure could leave a majority of two voters that cannot reach each other. In a larger majority, a
+    /// third member can lead both of them.
+    fn has_partial_partition(&self) -> bool {
+        let working = || self.members.iter().filter(|member| member.voter && self.is_working(member));
+        self.majority() == 2 && working().any(|from| working().any(|to| self.cannot_reach(from, to)))
     }
 
     /// The highest latency of this kind on any node.
@@ -149,14 +149,14 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().filter_map(|facts| measured(latency(facts))).max_by(f64::total_cmp)
     }
 
-    /// The number of recent timeouts, if it is more than chance.
+    /// The number of recent timeouts, if there are too many to be noise.
     pub fn timeouts(&self) -> Option<u64> {
         let timeouts = self.nodes.iter().map(|facts| facts.timeouts).fold(0, u64::saturating_add);
         (timeouts >= MIN_OPERATIONS).then_some(timeouts)
     }
 
     /// The effect on clients, with which the evidence for a cause of slow writes begins.
-    pub fn symptoms(&self) -> Option<String> {
+    pub fn describe_symptoms(&self) -> Option<String> {
         let writes = self.slowest(|facts| facts.writes).map(|ms| format!("Writes take {}.", words::time(ms)));
         let timeouts = self.timeouts().map(|count| format!("{count} requests timed out in ten seconds."));
         Some(words::sentences([writes, timeouts])).filter(|text| !text.is_empty())
@@ -168,7 +168,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The longest round trip between two members.
-    pub fn farthest_ms(&self) -> f64 {
+    pub fn max_rtt_ms(&self) -> f64 {
         let links = self.nodes.iter().flat_map(|facts| &facts.members);
         links.filter_map(|member| member.round_trip_ms).fold(0.0, f64::max)
     }
@@ -183,17 +183,17 @@ impl<'a> Cluster<'a> {
         if let Some(at) = flags.iter().position(|flag| flag == "--endpoint") {
             flags.drain(at..flags.len().min(at + 2));
         }
-        let flags = flags.iter().map(|flag| format!(" {}", words::quoted(flag)));
+        let flags = flags.iter().map(|flag| format!(" {}", words::shell_quote(flag)));
         format!(
             "bellwether {command} --endpoint {}{}",
-            words::quoted(&urls.join(",")),
+            words::shell_quote(&urls.join(",")),
             flags.collect::<String>()
         )
     }
 
     /// A `bellwether` command for this cluster.
     pub fn command(&self, command: &str) -> String {
-        let flags = self.flags.iter().map(|flag| format!(" {}", words::quoted(flag)));
+        let flags = self.flags.iter().map(|flag| format!(" {}", words::shell_quote(flag)));
         format!("bellwether {command}{}", flags.collect::<String>())
     }
 }

@@ -33,13 +33,13 @@ pub struct Side {
     /// Its nodes could continue as they are. Otherwise their data can only start a new cluster.
     pub has_quorum: bool,
     pub is_serving: bool,
-    /// Its nodes do not answer, so the figures are from earlier.
+    /// Its nodes do not answer, so the numbers may be stale.
     pub is_silent: bool,
     /// Its own settings and members name none of the other nodes, so it ignores them.
     pub is_unrelated: bool,
     pub is_rolled_back: bool,
     pub is_restored: bool,
-    /// Its nodes run a version that neither gives way nor follows a choice.
+    /// Its nodes run a version that neither yields to another history nor obeys `bellwether resolve`.
     pub is_older_version: bool,
 }
 
@@ -56,9 +56,9 @@ pub struct SideNode {
 impl Conflict {
     /// Whether two sides belong to the same cluster.
     pub fn is_fork(&self) -> bool {
-        let has_twin =
+        let shares_cluster_id =
             |side: &Side| self.sides.iter().filter(|it| it.cluster_id == side.cluster_id).count() > 1;
-        self.sides.iter().any(has_twin)
+        self.sides.iter().any(shares_cluster_id)
     }
 
     /// The fault in a few words.
@@ -69,7 +69,7 @@ impl Conflict {
         }
     }
 
-    /// The number of nodes that answer. The node that sees most of them has the best picture.
+    /// The number of nodes that answer. The node that sees the most of them has the most complete report.
     pub fn answering(&self) -> usize {
         self.sides.iter().filter(|side| !side.is_silent).map(|side| side.nodes.len()).sum()
     }
@@ -100,7 +100,8 @@ impl Conflict {
         }
     }
 
-    /// Names a side from another node's report for the node that reports this conflict, which may know only a part of it.
+    /// Translates a side from another node's report into a selector for the node that reports this conflict, which
+    /// may know only some of that side's nodes.
     pub fn translate(&self, side: &Side) -> Option<String> {
         let same = self.sides.iter().filter(|own| own.cluster_id == side.cluster_id && !own.is_silent);
         let mut nodes = same.flat_map(|own| own.nodes.iter().map(move |node| (own, &node.node_id)));

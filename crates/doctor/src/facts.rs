@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::conflict::Conflict;
 
-/// The answers of all nodes that a client has asked.
+/// The responses of all nodes that a client has queried.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Survey {
@@ -58,14 +58,14 @@ pub struct Facts {
     pub absent_peers: Vec<String>,
     /// Variables of this node's environment that look like settings, but lack the prefix and have no effect.
     pub ignored_variables: Vec<String>,
-    /// This node has replaced a damaged table, and its directory still has that file.
+    /// This node has replaced a corrupt database file, and its directory still has that file.
     pub has_repaired_table: bool,
     /// The alarms that were raised through etcd's API: `NOSPACE` or `CORRUPT`.
     pub alarms: Vec<String>,
-    /// The elections of the last ten minutes that followed no leader transfer, and their terms. A restart keeps them.
+    /// The elections of the last ten minutes that were not leader transfers, and their terms. Both survive a restart.
     pub elections: u64,
     pub election_terms: Vec<u64>,
-    /// The age in seconds of each start in the last ten minutes that followed no clean shutdown.
+    /// The age in seconds of each boot in the last ten minutes that followed an unclean shutdown.
     pub crashes: Vec<u64>,
     /// The result of the last `probe=true`, for a few seconds.
     pub probe: Option<Probe>,
@@ -81,7 +81,7 @@ pub struct Facts {
     pub last_failure: Option<String>,
     /// Successful requests that took at least a second.
     pub slow_requests: Option<Episodes>,
-    /// The load of the last ten seconds, and the client with the most requests. Only the role root gets them.
+    /// The load of the last ten seconds, and the client with the most requests. Only the role root sees them.
     pub requests_per_second: f64,
     pub busiest_client: Option<Client>,
     /// The responses to clients in each of the last ten seconds, the oldest first, without those before the present
@@ -97,13 +97,13 @@ pub struct Facts {
     pub max_connections: Option<u64>,
     /// Synced writes to the log.
     pub fsync: Option<Latency>,
-    /// The time for which the disk has finished no write of the log, although it has one to do.
+    /// The time for which a write to the log has been pending without any write completing.
     pub fsync_stalled_ms: u64,
     /// Writes of the log that took at least half a second.
     pub fsync_stalls: Option<Episodes>,
-    /// The age of the oldest unfinished write or fsync of any other file, usually the table.
+    /// The age of the oldest unfinished write or fsync of any other file, usually the database.
     pub table_stalled_ms: u64,
-    /// The time for which this node has been writing down a member's start or address. That member waits for it.
+    /// The time for which this node has been persisting a member's boot or address. That member waits for it.
     pub members_file_stalled_ms: u64,
     /// After a restart: the time for which this node has been answering the members. It is 0 while it registers.
     pub back_for_ms: Option<u64>,
@@ -118,7 +118,8 @@ pub struct Facts {
     pub has_stopped_applying: bool,
     /// This node declines the leadership, because its large packets are lost.
     pub loses_large_packets: bool,
-    /// Of about 50 timers of the consensus thread in the last ten seconds, those that ran at least 15 ms late.
+    /// The number of the consensus thread's timers that fired at least 15 ms late, out of about 50 in the last ten
+    /// seconds.
     pub late_timers: u64,
     /// Times at which the consensus thread did not run for at least half a second.
     pub pauses: Option<Episodes>,
@@ -132,7 +133,7 @@ pub struct Facts {
     pub store_bytes: u64,
     /// The replaced values and deletions of which that history consists.
     pub old_versions: u64,
-    /// The size of the table and the log on disk.
+    /// The size of the database and the log on disk.
     pub disk_bytes: Option<u64>,
     pub quota_bytes: Option<u64>,
     pub free_disk_bytes: Option<u64>,
@@ -150,7 +151,7 @@ pub struct Facts {
     pub backup_age_seconds: Option<u64>,
     /// The time since this node last sent all changes to a continuous backup.
     pub backup_lag_seconds: Option<u64>,
-    /// The reason why the audit log cannot be written now, and the records dropped since the start.
+    /// The reason why the audit log cannot be written now, and the records dropped since this node booted.
     pub audit_error: Option<String>,
     pub audit_records_lost: u64,
     /// With `BELLWETHER_FOLLOW_STATEFUL_SET`.
@@ -163,11 +164,11 @@ pub struct Facts {
 pub struct StatefulSet {
     pub name: String,
     pub namespace: String,
-    /// The reason why the Kubernetes API has not told the size for ten seconds.
+    /// The reason why the Kubernetes API has not reported the size for ten seconds.
     pub api_error: Option<String>,
     /// The size that brings back the voters whose pods a scale-down has ended, if there is no quorum without them.
     pub needed_size: Option<u32>,
-    /// Kubernetes stops this pod, which goes on until these voters are back.
+    /// Kubernetes stops this pod, which keeps running until these voters are back.
     pub stop_waits_for: Vec<String>,
     /// The release asks for a restore, but this pod had data already.
     pub has_ignored_restore: bool,
@@ -178,7 +179,7 @@ impl StatefulSet {
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
         let arguments = arguments.iter().copied().chain(["--namespace", self.namespace.as_str()]);
         arguments
-            .fold("kubectl".to_owned(), |command, word| format!("{command} {}", crate::words::quoted(word)))
+            .fold("kubectl".to_owned(), |command, word| format!("{command} {}", crate::words::shell_quote(word)))
     }
 
     pub fn scale_up_command(&self) -> Option<String> {
@@ -206,7 +207,7 @@ pub struct Responses {
 pub struct ClientError {
     /// The HTTP status, or the one that a gRPC code stands for.
     pub status: u16,
-    /// Only the role root gets it.
+    /// Only the role root sees it.
     pub address: Option<String>,
 }
 
@@ -214,14 +215,14 @@ pub struct ClientError {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConnectionHolder {
-    /// Only the role root gets it.
+    /// Only the role root sees it.
     pub address: Option<String>,
     pub connections: u64,
-    /// It gets no further connection.
+    /// Further connections from this client are refused.
     pub is_refused: bool,
 }
 
-/// A test of what clients get. It changes no key and no revision.
+/// An end-to-end test of a commit and a read. It changes no key and no revision.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Probe {
@@ -285,15 +286,15 @@ pub struct Member {
     pub refusal: Option<Refusal>,
     /// No process listens at the member's address.
     pub refuses_connections: bool,
-    /// The time for which all pings have failed, at most since the start of the node that reports.
+    /// The time for which all pings have failed, at most the uptime of the reporting node.
     pub silent_seconds: Option<u64>,
-    /// Of the last 30 pings, those that took much longer than most others.
+    /// The number of the last 30 pings that took much longer than most others.
     pub late_pings: u64,
     /// In the last probe, a large ping was lost while small ones arrived.
     pub loses_large_packets: bool,
     /// How far the member's clock is ahead of that of the node that reports.
     pub clock_ahead_ms: Option<i64>,
-    /// The starts of the member in the last 30 seconds.
+    /// The boots of the member in the last 30 seconds.
     pub restarts: u64,
 }
 
@@ -319,7 +320,7 @@ pub struct Certificate {
     pub file: String,
     /// Negative once the first certificate in the file has expired.
     pub expires_in_seconds: i64,
-    /// The time for which that certificate was issued.
+    /// The total validity period of that certificate.
     pub lifetime_seconds: Option<i64>,
 }
 

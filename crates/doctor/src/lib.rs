@@ -1,4 +1,4 @@
-//! Judges the health of a cluster, and explains why it is slow or at risk.
+//! Evaluates the health of a cluster, and explains why it is slow or at risk.
 //!
 //! Each node reports its own [`Facts`] at `GET /v1/facts`. A node or a client collects them in a [`Survey`], and
 //! [`diagnose`] turns that into a [`Report`]. It is a pure function, so `bellwether doctor`, `bellwether status`, the
@@ -10,7 +10,8 @@
 //! also gets no answers from node-2 and sees it fall behind, but the report has only the disk.
 //!
 //! - `cluster` joins the facts of all members into one view;
-//! - `rules` has one function for each symptom and each cause, with its thresholds;
+//! - `rules` has one function for each symptom and each cause, with its thresholds, and explains the order in which
+//!   they run;
 //! - `words` formats numbers and names.
 
 mod cluster;
@@ -32,8 +33,8 @@ pub use facts::{
 };
 pub use report::{Cause, Finding, Report, Severity, Verdict};
 
-/// A round trip from which the summary mentions the distance, because it explains the latency of writes.
-const DISTANT_MS: f64 = 20.0;
+/// The summary mentions an RTT of at least this length, because it explains the latency of writes.
+const HIGH_RTT_MS: f64 = 20.0;
 
 /// `flags` are those that a suggested `bellwether` command needs to reach the cluster, such as `--endpoint` and its
 /// value.
@@ -64,7 +65,7 @@ pub fn diagnose(survey: &Survey, flags: &[String]) -> Report {
 }
 
 /// The findings that one node can make without asking the others. It cannot know whether they have sent a backup.
-pub fn findings_of(facts: Facts) -> Vec<Finding> {
+pub fn local_findings(facts: Facts) -> Vec<Finding> {
     let mut findings = diagnose(&Survey { facts: vec![facts], ..Survey::default() }, &[]).findings;
     findings.retain(|finding| !matches!(finding.cause, Cause::NotExamined | Cause::Backup));
     findings
@@ -102,7 +103,7 @@ fn summary(cluster: &Cluster<'_>) -> String {
     };
     let committed = cluster.probed_commit().filter(|attempt| attempt.error.is_none());
     let committed = committed.map(|attempt| format!("A test commit took {}.", words::time(attempt.ms)));
-    let distance = Some(cluster.farthest_ms()).filter(|ms| *ms >= DISTANT_MS);
-    let distance = distance.map(|ms| format!("Members are up to {} apart.", words::time(ms)));
-    words::sentences([Some(survival), committed, cluster.symptoms(), reads, distance, Some(backup)])
+    let rtt = Some(cluster.max_rtt_ms()).filter(|ms| *ms >= HIGH_RTT_MS);
+    let rtt = rtt.map(|ms| format!("Members are up to {} apart.", words::time(ms)));
+    words::sentences([Some(survival), committed, cluster.describe_symptoms(), reads, rtt, Some(backup)])
 }

@@ -11,7 +11,7 @@ pub struct Report {
     pub headline: String,
     /// The worst comes first.
     pub findings: Vec<Finding>,
-    /// The number of voters that may still fail without a loss of the quorum. `null` if no member has told.
+    /// The number of voters that may still fail without a loss of the quorum. `null` if no member has reported.
     pub failures_tolerated: Option<usize>,
     /// Fault tolerance, latency and the last backup, in words.
     pub summary: String,

@@ -51,7 +51,7 @@ fn tolerance_counts_the_voters_that_work() {
 }
 
 #[test]
-fn followers_that_miss_each_other_cannot_replace_the_leader_of_three() {
+fn partitioned_followers_cannot_replace_the_leader_of_three() {
     for (size, tolerated) in [(3, 0), (5, 2)] {
         let mut survey = healthy(size);
         survey.facts[1].members[2].silent = true;
@@ -85,7 +85,7 @@ fn a_single_slow_fsync_is_no_finding() {
 }
 
 #[test]
-fn a_member_is_down_only_if_the_others_miss_it_too() {
+fn a_member_is_down_only_if_the_others_cannot_reach_it_either() {
     let mut survey = healthy(3);
     survey.facts.pop();
     assert_eq!(found(&survey), [(Cause::NotExamined, "node-3".to_owned())]);
@@ -150,8 +150,8 @@ fn a_node_without_facts_is_not_said_to_run() {
 #[test]
 fn a_node_of_another_cluster_is_left_out() {
     let mut survey = healthy(3);
-    let stranger = Facts { cluster_id: Some("other".to_owned()), term: 9, ..healthy(1).facts.remove(0) };
-    survey.facts.extend([stranger, survey.facts[1].clone()]);
+    let foreign = Facts { cluster_id: Some("other".to_owned()), term: 9, ..healthy(1).facts.remove(0) };
+    survey.facts.extend([foreign, survey.facts[1].clone()]);
     assert_eq!(found(&survey), [(Cause::Conflict, "node-1".to_owned())]);
     assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
 }
@@ -263,10 +263,10 @@ fn clean_restarts_are_only_a_warning() {
 }
 
 #[test]
-fn a_certificate_is_judged_by_the_share_of_its_lifetime() {
+fn certificate_severity_depends_on_the_remaining_share_of_its_lifetime() {
     const HOUR: i64 = 3600;
     const DAY: i64 = 24 * HOUR;
-    let judged = |certificates: &[(i64, Option<i64>)]| {
+    let severity_for = |certificates: &[(i64, Option<i64>)]| {
         let certificate = |&(expires_in_seconds, lifetime_seconds)| Certificate {
             expires_in_seconds,
             lifetime_seconds,
@@ -280,14 +280,14 @@ fn a_certificate_is_judged_by_the_share_of_its_lifetime() {
 
     // Automatic issuers renew when a third is left.
     assert_eq!(
-        [24, 8, 5, 2, -1].map(|hours| judged(&[(hours * HOUR, Some(DAY))])),
+        [24, 8, 5, 2, -1].map(|hours| severity_for(&[(hours * HOUR, Some(DAY))])),
         [None, None, warning, serious, serious]
     );
     for lifetime in [Some(365 * DAY), None] {
-        assert_eq!([31, 29, 6].map(|days| judged(&[(days * DAY, lifetime)])), [None, warning, serious]);
+        assert_eq!([31, 29, 6].map(|days| severity_for(&[(days * DAY, lifetime)])), [None, warning, serious]);
     }
     // A fresh certificate that ends sooner does not hide its CA.
-    assert_eq!(judged(&[(DAY, Some(DAY)), (5 * DAY, Some(3650 * DAY))]), serious);
+    assert_eq!(severity_for(&[(DAY, Some(DAY)), (5 * DAY, Some(3650 * DAY))]), serious);
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn responses(seconds: &[(u64, u64)]) -> Vec<Responses> {
 
 #[test]
 fn failed_responses_are_a_finding_if_they_last() {
-    let judged = |seconds: &[(u64, u64)]| {
+    let severity_for = |seconds: &[(u64, u64)]| {
         let mut survey = healthy(3);
         survey.facts[1].responses = responses(seconds);
         let first = diagnose(&survey, &[]).findings.into_iter().next()?;
@@ -321,11 +321,11 @@ fn failed_responses_are_a_finding_if_they_last() {
         Some(first.severity)
     };
     let (calm, idle) = ((50, 0), (0, 0));
-    assert_eq!(judged(&[calm, calm, (1, 9), (1, 9), (1, 9)]), Some(Severity::Serious));
-    assert_eq!(judged(&[(0, 1), idle, idle, idle, idle, (0, 1), idle, idle, idle]), Some(Severity::Serious));
-    assert_eq!(judged(&[(900, 2); 10]), Some(Severity::Warning), "one client among many");
-    assert_eq!(judged(&[calm, (0, 500), (20, 100), calm]), None, "a burst");
-    assert_eq!(judged(&[(0, 9), (0, 9), (0, 9), calm, calm, calm]), None, "it is over");
+    assert_eq!(severity_for(&[calm, calm, (1, 9), (1, 9), (1, 9)]), Some(Severity::Serious));
+    assert_eq!(severity_for(&[(0, 1), idle, idle, idle, idle, (0, 1), idle, idle, idle]), Some(Severity::Serious));
+    assert_eq!(severity_for(&[(900, 2); 10]), Some(Severity::Warning), "one client among many");
+    assert_eq!(severity_for(&[calm, (0, 500), (20, 100), calm]), None, "a burst");
+    assert_eq!(severity_for(&[(0, 9), (0, 9), (0, 9), calm, calm, calm]), None, "it is over");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Numbers and names as people write them.
+//! Formats numbers, durations and lists for people.
 
 use std::borrow::Cow;
 
@@ -37,7 +37,7 @@ pub fn span(seconds: u64) -> String {
     count(seconds / length, unit)
 }
 
-/// The text as one word of a shell. Only a NUL cannot be quoted, and no path or URL has one.
-pub fn quoted(text: &str) -> Cow<'_, str> {
+/// Quotes the string as one shell word. Only a NUL cannot be quoted, and no path or URL has one.
+pub fn shell_quote(text: &str) -> Cow<'_, str> {
     shlex::try_quote(text).unwrap_or("''".into())
 }

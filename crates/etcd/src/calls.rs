@@ -11,7 +11,7 @@ pub const JSON_PREFIX: &str = "/v3/";
 pub const OLD_JSON_PREFIX: &str = "/v3beta/";
 
 /// The type of a call, in etcd's metrics, whose client sends several requests while it reads the replies.
-const BOTH_STREAM: &str = "bidi_stream";
+const BIDI_STREAM: &str = "bidi_stream";
 
 pub static CALLS: &[Call] = &[
     call("etcdserverpb.KV/Range", &["/v3/kv/range"], read("reads a range of keys, at one revision")),
@@ -203,7 +203,7 @@ pub fn find_json(path: &str) -> Option<&'static Call> {
 
 /// Whether the JSON gateway serves this path over a WebSocket, too.
 pub fn has_socket(path: &str) -> bool {
-    find_json(path).is_some_and(|call| call.labels().grpc_type == BOTH_STREAM)
+    find_json(path).is_some_and(|call| call.labels().grpc_type == BIDI_STREAM)
 }
 
 /// The status of a call that is not among `calls`.

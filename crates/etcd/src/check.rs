@@ -42,7 +42,7 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<()> {
     has_key(&request.key)
 }
 
-/// `most`: the limit of operations, and of comparisons.
+/// `most` limits both the operations and the comparisons.
 pub fn txn(request: &TxnRequest, most: usize) -> Result<()> {
     shape(request, most, MAX_TXN_DEPTH)?;
     Changes::of(&request.success)?;

@@ -2,7 +2,7 @@
 
 use tonic::Request;
 
-use super::{Answer, Api, Refused, Result};
+use super::{RpcResult, Api, Refused, Result};
 use bellwether_etcd_api::etcdserverpb::cluster_server::Cluster as Service;
 use bellwether_etcd_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -40,7 +40,7 @@ fn url(urls: &[String]) -> Result<String> {
 impl Api {
     async fn members(&self, request: MemberListRequest) -> Result<MemberListResponse> {
         if request.linearizable {
-            self.session.readable(self.newest(false)).await?;
+            self.session.readable(self.read_options(false)).await?;
         }
         let members = self.session.status().members.into_iter().map(member).collect();
         Ok(MemberListResponse { header: self.header(0), members })
@@ -78,23 +78,23 @@ impl Api {
 }
 
 impl Service for Cluster {
-    async fn member_list(&self, request: Request<MemberListRequest>) -> Answer<MemberListResponse> {
+    async fn member_list(&self, request: Request<MemberListRequest>) -> RpcResult<MemberListResponse> {
         self.0.unary(request, async |api, request| api.members(request).await).await
     }
 
-    async fn member_add(&self, request: Request<MemberAddRequest>) -> Answer<MemberAddResponse> {
+    async fn member_add(&self, request: Request<MemberAddRequest>) -> RpcResult<MemberAddResponse> {
         self.0.unary(request, async |api, request| api.add_member(request).await).await
     }
 
-    async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Answer<MemberRemoveResponse> {
+    async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> RpcResult<MemberRemoveResponse> {
         self.0.unary(request, async |api, request| api.remove_member(request).await).await
     }
 
-    async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Answer<MemberUpdateResponse> {
+    async fn member_update(&self, request: Request<MemberUpdateRequest>) -> RpcResult<MemberUpdateResponse> {
         self.0.unary(request, async |api, request| api.update_member(request).await).await
     }
 
-    async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Answer<MemberPromoteResponse> {
+    async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> RpcResult<MemberPromoteResponse> {
         self.0.unary(request, async |api, request| api.promote_member(request).await).await
     }
 }

@@ -19,9 +19,9 @@ use bellwether_node::session::ops::{
 
 pub fn range(request: RangeRequest) -> RangeQuery {
     // Every key has a higher revision, so a range with this upper bound is empty.
-    const NONE_REACHES: Revision = 1;
+    const BELOW_ALL_KEYS: Revision = 1;
     let at_least = |bound: i64| u64::try_from(bound).unwrap_or(0);
-    let at_most = |bound: i64| u64::try_from(bound).unwrap_or(NONE_REACHES);
+    let at_most = |bound: i64| u64::try_from(bound).unwrap_or(BELOW_ALL_KEYS);
     let sort = sort(request.sort_order(), request.sort_target());
     RangeQuery {
         range: KeyRange::of_request(&request.key, &request.range_end),
@@ -59,8 +59,8 @@ fn sort(order: SortOrder, target: SortTarget) -> Option<Sort> {
     };
     let after_limit = order == SortOrder::None;
     let descending = order == SortOrder::Descend;
-    let as_it_is = by == SortBy::Key && !descending;
-    (!as_it_is).then_some(Sort { by, descending, after_limit })
+    let is_key_order = by == SortBy::Key && !descending;
+    (!is_key_order).then_some(Sort { by, descending, after_limit })
 }
 
 pub fn put(request: PutRequest) -> Put {
@@ -99,7 +99,7 @@ fn op(op: RequestOp) -> Option<TxnOp> {
 fn compare(compare: pb::Compare) -> Compare {
     let (result, target) = (CompareResult::try_from(compare.result), CompareTarget::try_from(compare.target));
     let (comparison, with) = match (result, target) {
-        (Ok(_), Ok(_)) => known(&compare),
+        (Ok(_), Ok(_)) => known_comparison(&compare),
         (Ok(result), Err(_)) => constant(result == CompareResult::Equal),
         // Every key that exists has a version above 0.
         (Err(_), Ok(CompareTarget::Value)) => (Comparison::NotEqual, With::Version(0)),
@@ -113,7 +113,7 @@ fn constant(holds: bool) -> (Comparison, With) {
     (if holds { Comparison::NotEqual } else { Comparison::Equal }, With::Version(-1))
 }
 
-fn known(compare: &pb::Compare) -> (Comparison, With) {
+fn known_comparison(compare: &pb::Compare) -> (Comparison, With) {
     let comparison = match compare.result() {
         CompareResult::Equal => Comparison::Equal,
         CompareResult::Greater => Comparison::Greater,

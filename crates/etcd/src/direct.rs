@@ -1,4 +1,4 @@
-//! Serves the most frequent calls by the shortest way: without a router, without streams, and without the
+//! The fast path for the most frequent calls. It serves them without a router, without streams, and without the
 //! buffers that tonic keeps for calls of any length.
 //!
 //! A unary call has one message in each direction, after five bytes with a flag and a length (gRPC over
@@ -38,7 +38,7 @@ const NOT_COMPRESSED: u8 = 0;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const OK: HeaderValue = HeaderValue::from_static("0");
 
-/// The calls that take this way.
+/// The calls that take the fast path.
 const RANGE: &str = "KV/Range";
 const PUT: &str = "KV/Put";
 const DELETE_RANGE: &str = "KV/DeleteRange";
@@ -64,7 +64,7 @@ impl Direct {
         Self { api, by_router, remote: None }
     }
 
-    /// The router in which ranges take this way, so that a long reply comes in parts.
+    /// The router in which ranges take the fast path, so that a long reply comes in parts.
     pub(super) fn into_router(self) -> axum::Router {
         let by_router = self.by_router.clone();
         let range = async move |request: Request<Body>| ReplyBody::into_router(self.dispatch(request).await);
@@ -176,15 +176,15 @@ async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -
     }
 }
 
-/// A reply that is sent in one piece. `used` is explained at [`succeeded`].
-fn whole(used: HeaderMap, reply: &impl Message) -> Result<Response<ReplyBody>, Status> {
+/// A reply that is sent in one piece. `recycled` is explained at [`succeeded`].
+fn whole(recycled: HeaderMap, reply: &impl Message) -> Result<Response<ReplyBody>, Status> {
     let length = reply.encoded_len();
     let Ok(prefix) = u32::try_from(length) else {
         return Err(Status::resource_exhausted("the reply is larger than gRPC's four gigabytes"));
     };
     let mut frame = begin_frame(prefix, length);
     reply.encode(&mut frame).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(succeeded(used, ReplyBody::message(frame.freeze(), trailers())))
+    Ok(succeeded(recycled, ReplyBody::message(frame.freeze(), trailers())))
 }
 
 /// A buffer with the prefix of a message of `length` bytes, and with `room` for the bytes that follow in it.
@@ -203,10 +203,10 @@ fn trailers() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, OK)])
 }
 
-/// `used` is a map that is no longer needed. Its memory serves for the reply's headers.
-fn succeeded(used: HeaderMap, reply: ReplyBody) -> Response<ReplyBody> {
+/// `recycled` is a map that is no longer needed. Its memory serves for the reply's headers.
+fn succeeded(recycled: HeaderMap, reply: ReplyBody) -> Response<ReplyBody> {
     let mut response = Response::new(reply);
-    let mut head = used;
+    let mut head = recycled;
     head.clear();
     head.insert(header::CONTENT_TYPE, GRPC);
     *response.headers_mut() = head;

@@ -46,7 +46,7 @@ fn request(path: &str, frames: &[&[u8]]) -> Request<Body> {
 }
 
 /// Everything that a client sees: head, messages, trailers.
-async fn told(
+async fn read_whole(
     response: Response<impl Into<ReplyBody>>,
 ) -> (http::StatusCode, HeaderMap, Bytes, Option<HeaderMap>) {
     let (parts, body) = response.into_parts();
@@ -56,12 +56,12 @@ async fn told(
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_ways_answer_alike() {
+async fn the_fast_path_and_the_router_respond_identically() {
     let direct = direct().await;
     let put = message(&PutRequest { key: "k".into(), value: vec![7; 10_000].into(), ..Default::default() });
     assert_eq!(direct.clone().dispatch(request(PUT, &[&put])).await.status(), 200);
 
-    // None of these requests changes anything, so both ways find the same data.
+    // None of these requests changes anything, so both paths find the same data.
     let found = message(&RangeRequest { key: "k".into(), ..Default::default() });
     let local = message(&RangeRequest { key: "k".into(), serializable: true, ..Default::default() });
     let future = message(&RangeRequest { key: "k".into(), revision: 1 << 40, ..Default::default() });
@@ -93,23 +93,23 @@ async fn both_ways_answer_alike() {
         (RANGE, &[]),
     ];
     for (number, (path, frames)) in calls.iter().enumerate() {
-        let short = told(direct.clone().dispatch(request(path, frames)).await).await;
+        let short = read_whole(direct.clone().dispatch(request(path, frames)).await).await;
         let Ok(long) = direct.by_router.clone().oneshot(request(path, frames)).await;
-        assert_eq!(short, told(long).await, "call {number}, {path}");
+        assert_eq!(short, read_whole(long).await, "call {number}, {path}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_put_is_one_revision_whichever_way_it_came() {
+async fn a_put_is_one_revision_on_either_path() {
     let direct = direct().await;
     let put = message(&PutRequest { key: "k".into(), value: "v".into(), ..Default::default() });
     let revision = |(_, _, body, _): (http::StatusCode, HeaderMap, Bytes, Option<HeaderMap>)| {
         let reply = PutResponse::decode(&body[PREFIX_BYTES..]).expect("a reply");
         reply.header.expect("a header").revision
     };
-    let short = revision(told(direct.clone().dispatch(request(PUT, &[&put])).await).await);
+    let short = revision(read_whole(direct.clone().dispatch(request(PUT, &[&put])).await).await);
     let Ok(long) = direct.by_router.clone().oneshot(request(PUT, &[&put])).await;
-    assert_eq!(revision(told(long).await), short + 1);
+    assert_eq!(revision(read_whole(long).await), short + 1);
 }
 
 /// A transfer may last as long as its client reads, and counts among the long calls.

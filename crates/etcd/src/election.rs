@@ -4,8 +4,8 @@ use bytes::Bytes;
 use futures::Stream;
 use tonic::{Request, Status};
 
-use super::long_calls::Replies;
-use super::{Answer, Api, Refused, Result};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api, Refused, Result};
 use bellwether_etcd_api::etcdserverpb::ResponseHeader;
 use bellwether_etcd_api::v3electionpb::election_server::Election as Service;
 use bellwether_etcd_api::v3electionpb::{
@@ -18,20 +18,20 @@ use bellwether_node::session::ops::TxnDone;
 pub struct Election(pub Api);
 
 impl Service for Election {
-    async fn campaign(&self, request: Request<CampaignRequest>) -> Answer<CampaignResponse> {
+    async fn campaign(&self, request: Request<CampaignRequest>) -> RpcResult<CampaignResponse> {
         self.0.check_size(request.get_ref())?;
         let work = |api: Api, request: CampaignRequest, waiter| {
             let CampaignRequest { name, lease, value } = request;
-            let elected = {
+            let campaign_response = {
                 let (name, value) = (name.clone(), value.clone());
-                |api: Api, lined_up| api.elected(name, value, lined_up)
+                |api: Api, lined_up| api.campaign_response(name, value, lined_up)
             };
-            api.contend(name, lease, value, elected, waiter)
+            api.contend(name, lease, value, campaign_response, waiter)
         };
-        self.0.waiting(request, work).await
+        self.0.blocking_unary(request, work).await
     }
 
-    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Answer<ProclaimResponse> {
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> RpcResult<ProclaimResponse> {
         self.0.check_size(request.get_ref())?;
         let work = async |api: Api, ProclaimRequest { leader, value }| {
             let leader = leader.ok_or(Refused::MissingLeaderKey)?;
@@ -41,19 +41,19 @@ impl Service for Election {
         self.0.unary(request, work).await
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Answer<LeaderResponse> {
+    async fn leader(&self, request: Request<LeaderRequest>) -> RpcResult<LeaderResponse> {
         self.0.unary(request, async |api, request| api.leader(request.name).await).await
     }
 
-    type ObserveStream = Replies<LeaderResponse>;
+    type ObserveStream = ResponseStream<LeaderResponse>;
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Answer<Self::ObserveStream> {
+    async fn observe(&self, request: Request<LeaderRequest>) -> RpcResult<Self::ObserveStream> {
         self.0.stream(request, |api, request| api.observe(request.name)).await
     }
 
     /// Gives up the leadership. If the client no longer leads, it has nothing to give up, which is not an
     /// error.
-    async fn resign(&self, request: Request<ResignRequest>) -> Answer<ResignResponse> {
+    async fn resign(&self, request: Request<ResignRequest>) -> RpcResult<ResignResponse> {
         let work = async |api: Api, ResignRequest { leader }| {
             let LeaderKey { key, rev, .. } = leader.ok_or(Refused::MissingLeaderKey)?;
             let (done, at) = api.session.give_up_place(key, rev, api.timeout()).await?;
@@ -64,9 +64,9 @@ impl Service for Election {
 }
 
 impl Api {
-    /// Replies to a candidate that has won. If the candidate had a place with another value, its new value is
+    /// Replies to a candidate that has won. If the candidate was already queued with another value, its new value is
     /// proclaimed.
-    async fn elected(self, name: Bytes, value: Bytes, lined_up: LinedUp) -> Result<CampaignResponse> {
+    async fn campaign_response(self, name: Bytes, value: Bytes, lined_up: LinedUp) -> Result<CampaignResponse> {
         let LinedUp { place, first, found, revision, at } = lined_up;
         if !first && !self.session.holds(&place, self.timeout()).await? {
             return Err(Refused::NotElected);
@@ -97,7 +97,7 @@ impl Api {
     fn observe(self, name: Bytes) -> impl Stream<Item = Result<LeaderResponse, Status>> {
         async_stream::try_stream! {
             let session = &self.session;
-            session.readable(self.newest(false)).await.map_err(Refused::from)?;
+            session.readable(self.read_options(false)).await.map_err(Refused::from)?;
             loop {
                 let mut seen = session.next_leader(&name).await.map_err(Refused::from)?;
                 let mut value = Some(seen.leader.clone());

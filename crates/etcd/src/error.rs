@@ -1,11 +1,11 @@
-//! Errors as etcd's clients expect them. Clients tell errors apart by code and text.
+//! Errors as etcd's clients expect them. Clients tell errors apart by code and message.
 
 use tonic::{Code, Status};
 
 use bellwether_base::error::{Error, Refusal};
 use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
-/// The reason for which a call is refused. The texts are etcd's, word for word.
+/// The reason for which a call is refused. The messages are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
     #[error("etcdserver: key is not provided")]
@@ -71,7 +71,7 @@ pub enum Refused {
     CannotStream(&'static str),
     #[error("the reply is larger than gRPC's four gigabytes: ask for fewer rows, with limit")]
     ReplyTooLarge,
-    /// A text that says more than etcd's: the reason, and what to do.
+    /// A message that says more than etcd's: the reason, and what to do.
     #[error("{0}")]
     Other(Error),
 }
@@ -126,7 +126,7 @@ impl Refused {
             | Refused::NotElected
             | Refused::NobodyElected
             | Refused::MissingLeaderKey => Code::Unknown,
-            Refused::Other(error) => known(error).0,
+            Refused::Other(error) => code_and_message(error).0,
         }
     }
 }
@@ -181,14 +181,14 @@ fn unfit(why: Unfit) -> (Code, &'static str) {
     }
 }
 
-/// etcd's code and text for a node's error. Nothing was changed, except after `Unknown`.
-fn known(error: &Error) -> (Code, &'static str) {
+/// etcd's code and message for a node's error. Nothing was changed, except after `Unknown`.
+fn code_and_message(error: &Error) -> (Code, &'static str) {
     match error {
         Error::NotLeader { .. } => (Code::Unavailable, "etcdserver: leader changed"),
         Error::NoQuorum { .. } => (Code::Unavailable, "etcdserver: no leader"),
         Error::DiskFull => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
         Error::Overloaded { .. } => (Code::ResourceExhausted, "etcdserver: too many requests"),
-        // The node has just started. With one of etcd's own texts, clientv3 would end watches.
+        // The node has just started. With one of etcd's own messages, clientv3 would end watches.
         Error::NotReady { .. } => (Code::Unavailable, ""),
         Error::Stopping => (Code::Unavailable, "etcdserver: server stopped"),
         Error::StateDiffers { .. } => (Code::DataLoss, "etcdserver: corrupt cluster"),
@@ -209,7 +209,7 @@ impl From<Refused> for Status {
     fn from(refused: Refused) -> Self {
         let code = refused.code();
         match &refused {
-            Refused::Other(error) => match known(error).1 {
+            Refused::Other(error) => match code_and_message(error).1 {
                 "" => Status::new(code, error.to_string()),
                 text => Status::new(code, text),
             },
@@ -272,7 +272,7 @@ pub const LARGER_THAN_MAX: &str = "grpc: received message larger than max";
 
 /// Gives etcd's code to the refusal of a message that is too large. The transport refuses such a message with
 /// another code, and clients recognize the refusal by its code.
-pub fn as_go_says(mut response: http::Response<axum::body::Body>) -> http::Response<axum::body::Body> {
+pub fn map_too_large_status(mut response: http::Response<axum::body::Body>) -> http::Response<axum::body::Body> {
     const TOO_LARGE: &str = "Error, decoded message length too large";
     // Only the reply to a refused call has its status in the headers.
     if response.headers().contains_key(Status::GRPC_STATUS)
@@ -322,10 +322,10 @@ pub fn status_class(status: &Status) -> &'static str {
     }
 }
 
-/// etcd's text for a request that the node has given up.
+/// etcd's message for a request that the node has given up.
 const TIMED_OUT: &str = "etcdserver: request timed out";
 
-/// Whether the node's or the client's time for a call was up.
+/// Whether the call has exceeded the node's timeout or the client's deadline.
 pub fn is_timeout(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || status.message() == TIMED_OUT
 }

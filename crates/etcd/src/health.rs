@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::Stream;
 use tonic::{Request, Response, Status};
 
-use super::long_calls::Replies;
-use super::{Answer, Api};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api};
 use bellwether_etcd_api::health::health_check_response::ServingStatus;
 use bellwether_etcd_api::health::health_server::Health as Service;
 use bellwether_etcd_api::health::{
@@ -14,7 +14,7 @@ use bellwether_etcd_api::health::{
 };
 
 /// How often a watch checks the state of the member.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The only service that a client may ask for: the server as a whole, as in etcd.
 const SERVER: &str = "";
 
@@ -33,21 +33,21 @@ fn response(status: ServingStatus) -> HealthCheckResponse {
 }
 
 impl Service for Health {
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> RpcResult<HealthCheckResponse> {
         if request.get_ref().service != SERVER {
             return Err(Status::not_found("unknown service"));
         }
         Ok(Response::new(response(Self::serving(&self.0))))
     }
 
-    async fn list(&self, _: Request<HealthListRequest>) -> Answer<HealthListResponse> {
+    async fn list(&self, _: Request<HealthListRequest>) -> RpcResult<HealthListResponse> {
         let statuses = [(SERVER.to_owned(), response(Self::serving(&self.0)))].into();
         Ok(Response::new(HealthListResponse { statuses }))
     }
 
-    type WatchStream = Replies<HealthCheckResponse>;
+    type WatchStream = ResponseStream<HealthCheckResponse>;
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> RpcResult<Self::WatchStream> {
         self.0.stream(request, |api, request| changes(api, request.service == SERVER)).await
     }
 }
@@ -55,14 +55,14 @@ impl Service for Health {
 /// Yields the member's current state, and each new state after it.
 fn changes(api: Api, known: bool) -> impl Stream<Item = Result<HealthCheckResponse, Status>> {
     async_stream::stream! {
-        let mut told = None;
+        let mut last_sent = None;
         loop {
             let now = if known { Health::serving(&api) } else { ServingStatus::ServiceUnknown };
-            if told != Some(now) {
-                told = Some(now);
+            if last_sent != Some(now) {
+                last_sent = Some(now);
                 yield Ok(response(now));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use tonic::Request;
 
-use super::long_calls::Replies;
-use super::{Answer, Api, Refused, Result, check, convert};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api, Refused, Result, check, convert};
 use bellwether_etcd_api::etcdserverpb::kv_server::Kv as Service;
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::{
@@ -15,30 +15,30 @@ use bellwether_node::session::ops::{Deleted, PutDone};
 pub struct Kv(pub Api);
 
 impl Service for Kv {
-    type RangeStreamStream = Replies<RangeStreamResponse>;
+    type RangeStreamStream = ResponseStream<RangeStreamResponse>;
 
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Answer<Self::RangeStreamStream> {
+    async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         self.0.stream(request, Api::range_stream).await
     }
 
-    async fn range(&self, request: Request<RangeRequest>) -> Answer<RangeResponse> {
+    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<RangeResponse> {
         self.0.unary(request, async |api, request| api.range(request).await).await
     }
 
-    async fn put(&self, request: Request<PutRequest>) -> Answer<PutResponse> {
+    async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         self.0.unary(request, async |api, request| api.put(request).await).await
     }
 
-    async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Answer<DeleteRangeResponse> {
+    async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         self.0.unary(request, async |api, request| api.delete_range(request).await).await
     }
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Answer<TxnResponse> {
+    async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<TxnResponse> {
         self.0.unary(request, async |api, request| api.txn(request).await).await
     }
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Answer<CompactionResponse> {
-        self.0.long(request, |api, request| async move { api.compact(request).await }).await
+    async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
+        self.0.long_unary(request, |api, request| async move { api.compact(request).await }).await
     }
 }
 
@@ -46,7 +46,7 @@ impl Api {
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse> {
         check::put(&request)?;
         self.check_size(&request)?;
-        let written = self.session.put(convert::put(request), None, self.committed()).await?;
+        let written = self.session.put(convert::put(request), None, self.write_options()).await?;
         let (PutDone { revision, previous, .. }, at) = written.applied()?;
         Ok(convert::put_response(self.header_in_term(revision, at.term), previous))
     }
@@ -54,7 +54,7 @@ impl Api {
     pub async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         check::delete_range(&request)?;
         self.check_size(&request)?;
-        let written = self.session.delete(convert::delete_range(request), None, self.committed()).await?;
+        let written = self.session.delete(convert::delete_range(request), None, self.write_options()).await?;
         let (Deleted { revision, deleted, previous }, at) = written.applied()?;
         Ok(convert::delete_response(self.header_in_term(revision, at.term), deleted, previous))
     }
@@ -63,20 +63,20 @@ impl Api {
         check::txn(&request, self.session.config().max_txn_ops)?;
         if only_reads(&request) {
             // Nothing needs replication. This member's store answers the transaction, like a range.
-            let options = self.newest(is_serializable(&request));
+            let options = self.read_options(is_serializable(&request));
             let done =
                 self.session.read_txn(convert::txn(request), &*self.common.long_reads, options).await?;
             return Ok(convert::txn_response(self.header(done.revision), done));
         }
         self.check_size(&request)?;
-        let written = self.session.txn(convert::txn(request), self.committed()).await?;
+        let written = self.session.txn(convert::txn(request), self.write_options()).await?;
         let (done, at) = written.applied()?;
         Ok(convert::txn_response(self.header_in_term(done.revision, at.term), done))
     }
 
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse> {
         let Ok(revision) = u64::try_from(request.revision) else { return Err(Refused::Compacted) };
-        let (done, at) = self.session.compact(revision, self.committed()).await?.applied()?;
+        let (done, at) = self.session.compact(revision, self.write_options()).await?.applied()?;
         if request.physical {
             self.session.swept(revision).await;
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::StreamExt;
 use tonic::{Request, Status, Streaming};
 
-use super::long_calls::Replies;
-use super::{Answer, Api, Refused, Result};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api, Refused, Result};
 use bellwether_api::credentials::KeptHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 use bellwether_base::error::{Error, Refusal};
@@ -25,20 +25,20 @@ const MAX_PIPELINED: usize = 64;
 pub struct Lease(pub Api);
 
 impl Service for Lease {
-    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Answer<LeaseGrantResponse> {
+    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> RpcResult<LeaseGrantResponse> {
         self.0.unary(request, async |api, request| api.lease_grant(request).await).await
     }
 
-    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Answer<LeaseRevokeResponse> {
+    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> RpcResult<LeaseRevokeResponse> {
         self.0.unary(request, async |api, request| api.lease_revoke(request.id).await).await
     }
 
-    type LeaseKeepAliveStream = Replies<LeaseKeepAliveResponse>;
+    type LeaseKeepAliveStream = ResponseStream<LeaseKeepAliveResponse>;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Answer<Self::LeaseKeepAliveStream> {
+    ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let (api, head) = (self.0.clone(), Arc::new(KeptHead::of(&request)));
         let renewals = |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
             let renew = move |request: Result<LeaseKeepAliveRequest, Status>| {
@@ -46,7 +46,7 @@ impl Service for Lease {
                 async move {
                     let id = request?.id;
                     // The stream may outlive its client's token.
-                    let renewed = async { api.identified_again(&head).await?.lease_keep_alive(id).await };
+                    let renewed = async { api.reidentify(&head).await?.lease_keep_alive(id).await };
                     Ok(renewed.await.map_err(Refused::in_stream)?)
                 }
             };
@@ -58,11 +58,11 @@ impl Service for Lease {
     async fn lease_time_to_live(
         &self,
         request: Request<LeaseTimeToLiveRequest>,
-    ) -> Answer<LeaseTimeToLiveResponse> {
+    ) -> RpcResult<LeaseTimeToLiveResponse> {
         self.0.unary(request, async |api, request| api.lease_time_to_live(request).await).await
     }
 
-    async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> Answer<LeaseLeasesResponse> {
+    async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> RpcResult<LeaseLeasesResponse> {
         self.0.unary(request, async |api, _| api.lease_leases().await).await
     }
 }
@@ -74,14 +74,14 @@ impl Api {
         }
         let id = (request.id != 0).then_some(request.id);
         let (id, granted) =
-            self.session.grant_lease(id, request.ttl.max(MIN_TTL_S), self.committed()).await?;
+            self.session.grant_lease(id, request.ttl.max(MIN_TTL_S), self.write_options()).await?;
         let (Granted { revision, ttl_s: ttl }, at) = granted.applied()?;
         let header = self.header_in_term(revision, at.term);
         Ok(LeaseGrantResponse { header, id, ttl, error: String::new() })
     }
 
     async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse> {
-        let (done, at) = self.session.revoke_lease(id, self.committed()).await?.applied()?;
+        let (done, at) = self.session.revoke_lease(id, self.write_options()).await?.applied()?;
         Ok(LeaseRevokeResponse { header: self.header_in_term(done.revision, at.term) })
     }
 
@@ -111,7 +111,7 @@ impl Api {
 
     /// Lists the leases in the order in which they expire.
     async fn lease_leases(&self) -> Result<LeaseLeasesResponse> {
-        let (revision, ids) = self.session.leases(&*self.common.long_reads, self.newest(false)).await?;
+        let (revision, ids) = self.session.leases(&*self.common.long_reads, self.read_options(false)).await?;
         let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: self.header(revision), leases })
     }

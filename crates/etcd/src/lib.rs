@@ -1,11 +1,11 @@
 //! Everything that makes a node a drop-in replacement for etcd. The other crates do not depend on this one.
 //!
-//! An etcd user brings four things, and each is translated at the border:
+//! An etcd user brings four things, and each is translated at the boundary:
 //!
 //! - clients, for which this crate has etcd's gRPC services ([`calls`]) and their JSON `gateway`;
 //! - a command line, whose [`flags`] become our settings;
 //! - dashboards, which find our [`metrics`] under etcd's names;
-//! - a data directory, from which a node founds its cluster ([`takeover`]).
+//! - a data directory, from which a node bootstraps its cluster ([`takeover`]).
 //!
 //! A call with one request and one reply goes through [`Api::handle_call`]. Such a call arrives from tonic's
 //! services, or from [`Direct`] if it is one of the most frequent calls. [`Api::handle_call`] admits the call,
@@ -13,9 +13,9 @@
 //! call on the node, and fills the reply with a [`header`]. [`long_calls`] does the same for streams and for
 //! calls that wait.
 //!
-//! Any member answers. It forwards writes and linearizable reads to the leader. If there is no leader, these
-//! requests wait for one, for as long as a request may take. Every refusal is a [`Refused`], which has etcd's
-//! texts and codes.
+//! Any member answers. It forwards writes and linearizable reads to the leader. If there is no leader, these requests
+//! wait for one, for as long as a request may take. Every refusal is a [`Refused`], which has etcd's messages and
+//! codes.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod auth;
@@ -91,7 +91,7 @@ const ACCEPTED_ENCODINGS: HeaderName = HeaderName::from_static("grpc-accept-enco
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GZIP: CompressionEncoding = CompressionEncoding::Gzip;
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 type Result<T, E = Refused> = std::result::Result<T, E>;
 
 /// The node as one caller sees it, and the state that all services share.
@@ -108,7 +108,7 @@ struct Common {
     /// Whether these services answer the JSON gateway.
     over_json: bool,
     /// The metrics of each call, in the order of [`CALLS`].
-    figures: CallTable,
+    call_metrics: CallTable,
 }
 
 /// Returns a shortcut for the most frequent calls, and a router that has each service under its own path and
@@ -124,8 +124,8 @@ pub fn services(
 
     let api = |over_json| {
         let (admission, long_calls, long_reads) = (admission.clone(), long_calls.clone(), long_reads.clone());
-        let figures = CallTable::new(CALLS.len());
-        let common = Common { admission, long_calls, long_reads, over_json, figures };
+        let call_metrics = CallTable::new(CALLS.len());
+        let common = Common { admission, long_calls, long_reads, over_json, call_metrics };
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);
@@ -168,8 +168,8 @@ fn routes(api: Api) -> axum::Router {
         .route_service("/grpc.health.v1.Health/{*rpc}", HealthServer::new(health::Health(api)))
         .merge(reflection::router())
         .layer(axum::middleware::map_request(calls::name_call))
-        .layer(axum::middleware::map_request(compress_alike))
-        .layer(axum::middleware::map_response(async |response| error::as_go_says(response)))
+        .layer(axum::middleware::map_request(match_request_compression))
+        .layer(axum::middleware::map_response(async |response| error::map_too_large_status(response)))
 }
 
 impl Api {
@@ -178,14 +178,14 @@ impl Api {
         &self,
         request: Request<Q>,
         work: impl FnOnce(Api, Q) -> F,
-    ) -> Answer<T> {
+    ) -> RpcResult<T> {
         let call = calls::call_of(request.extensions());
         let (metadata, extensions, message) = request.into_parts();
         let head = Head { headers: metadata.as_ref(), remote: extensions.get() };
         self.handle_call(call, head, message, work).await.map(Response::new)
     }
 
-    /// Admits a call, does its `work`, times it, and maps its error to etcd's code and text.
+    /// Admits a call, does its `work`, times it, and maps its error to etcd's code and message.
     async fn handle_call<Q, T, F: Future<Output = Result<T>>>(
         &self,
         call: &'static Call,
@@ -195,7 +195,7 @@ impl Api {
     ) -> Result<T, Status> {
         let began = self.begin(call);
         let admitted = match self.enter(head) {
-            Ok(permit) => self.identified(call, head).await.map(|api| (permit, api)),
+            Ok(permit) => self.identify(call, head).await.map(|api| (permit, api)),
             Err(refused) => Err(refused),
         };
         let answer = match admitted {
@@ -214,20 +214,20 @@ impl Api {
         answer
     }
 
-    /// Counts a call as begun.
+    /// Counts the call as started, and returns its start time.
     fn begin(&self, call: &'static Call) -> Instant {
-        if let Some(figures) = self.figures_of(call) {
-            figures.start();
+        if let Some(call_metrics) = self.metrics_of(call) {
+            call_metrics.start();
         }
         Instant::now()
     }
 
-    fn figures_of(&self, call: &'static Call) -> Option<&CallMetrics> {
+    fn metrics_of(&self, call: &'static Call) -> Option<&CallMetrics> {
         let make = || self.session.metrics().counts.call(call.labels());
-        self.common.figures.get(CALLS.element_offset(call)?, make)
+        self.common.call_metrics.get(CALLS.element_offset(call)?, make)
     }
 
-    /// `error` is the status of a call that failed.
+    /// Records a finished call in the metrics. `error` is its status if it failed.
     fn count(&self, call: &'static Call, began: Instant, error: Option<&Status>) {
         if error.is_some_and(error::is_timeout) {
             self.session.metrics().request_timeouts.inc();
@@ -235,8 +235,8 @@ impl Api {
         let status = error.map_or("2xx", error::status_class);
         let labels = RequestLabels { method: "grpc", route: call.label(), status };
         let seconds = began.elapsed().as_secs_f64();
-        if let Some(figures) = self.figures_of(call) {
-            figures.end(error.map(error::code_name), seconds);
+        if let Some(call_metrics) = self.metrics_of(call) {
+            call_metrics.end(error.map(error::code_name), seconds);
         }
         self.session.metrics().request_seconds.get_or_create(&labels).observe(seconds);
     }
@@ -246,8 +246,8 @@ impl Api {
         Ok(self.common.admission.enter_for(head.remote)?)
     }
 
-    /// These services for the user who sent the request.
-    async fn identified(&self, call: &Call, head: Head<'_>) -> Result<Api> {
+    /// Authenticates the request, and returns the services as its user sees them.
+    async fn identify(&self, call: &Call, head: Head<'_>) -> Result<Api> {
         let session =
             credentials::identify(&self.session, head, call.terms.right, ("gRPC", call.name)).await?;
         let api = Self { session, common: self.common.clone() };
@@ -259,10 +259,10 @@ impl Api {
         Ok(api)
     }
 
-    /// Does this again for a further request on an open stream. The client's token may have expired since the
+    /// Authenticates again for each further request on an open stream. The client's token may have expired since the
     /// stream was opened, and its password may have changed.
-    async fn identified_again(&self, head: &KeptHead) -> Result<Api> {
-        self.identified(calls::call_of(&head.extensions), head.head()).await
+    async fn reidentify(&self, head: &KeptHead) -> Result<Api> {
+        self.identify(calls::call_of(&head.extensions), head.head()).await
     }
 
     /// Refuses a request if this member is a strict learner. etcd's clients then ask another member. A new member
@@ -294,11 +294,11 @@ impl Api {
     }
 
     /// The options of every etcd write: the reply waits for the commit.
-    fn committed(&self) -> WriteOptions {
+    fn write_options(&self) -> WriteOptions {
         WriteOptions::committed(self.timeout())
     }
 
-    fn newest(&self, serializable: bool) -> ReadOptions {
+    fn read_options(&self, serializable: bool) -> ReadOptions {
         ReadOptions::newest(serializable, self.timeout())
     }
 }
@@ -327,7 +327,7 @@ fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
 
 /// Compresses a reply only if its request was compressed, as in etcd. A client that merely accepts gzip gets
 /// uncompressed replies.
-async fn compress_alike(mut request: http::Request<Body>) -> http::Request<Body> {
+async fn match_request_compression(mut request: http::Request<Body>) -> http::Request<Body> {
     if !request.headers().contains_key(ENCODING) {
         request.headers_mut().remove(ACCEPTED_ENCODINGS);
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::long_calls::Waiter;
-use super::{Answer, Api, Refused, Result};
+use super::{RpcResult, Api, Refused, Result};
 use bellwether_etcd_api::etcdserverpb::DeleteRangeRequest;
 use bellwether_etcd_api::v3lockpb::lock_server::Lock as Service;
 use bellwether_etcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -13,15 +13,15 @@ use bellwether_node::session::LinedUp;
 pub struct Lock(pub Api);
 
 impl Service for Lock {
-    async fn lock(&self, request: Request<LockRequest>) -> Answer<LockResponse> {
+    async fn lock(&self, request: Request<LockRequest>) -> RpcResult<LockResponse> {
         self.0.check_size(request.get_ref())?;
         let work = |api: Api, request: LockRequest, waiter| {
-            api.contend(request.name, request.lease, Bytes::new(), Api::locked, waiter)
+            api.contend(request.name, request.lease, Bytes::new(), Api::lock_response, waiter)
         };
-        self.0.waiting(request, work).await
+        self.0.blocking_unary(request, work).await
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Answer<UnlockResponse> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> RpcResult<UnlockResponse> {
         self.0.unary(request, async |api, request| api.unlock(request.key).await).await
     }
 }
@@ -43,12 +43,13 @@ impl Api {
         let lined_up = match session.line_up(&name, lease, value, timeout).await {
             Ok(lined_up) => lined_up,
             Err(error) => {
-                waiter.answer(Err(Refused::from(error).in_service()));
+                waiter.send(Err(Refused::from(error).in_service()));
                 return;
             }
         };
         let place = lined_up.place.clone();
-        // If the place was first before this call, an earlier call with the same lease holds it.
+        // If this lease was already first in the queue, the lock belongs to an earlier call, so this call must not
+        // release it.
         let ours = lined_up.found.is_none() || !lined_up.first;
 
         let work = async {
@@ -59,19 +60,19 @@ impl Api {
         };
         let result = tokio::select! { biased;
             result = work => result,
-            () = waiter.gone() => Err(Refused::SessionExpired),
+            () = waiter.closed() => Err(Refused::SessionExpired),
         };
 
         let served = result.is_ok();
-        let told = waiter.answer(result.map_err(Refused::in_service));
-        if ours && !(served && told) {
+        let is_delivered = waiter.send(result.map_err(Refused::in_service));
+        if ours && !(served && is_delivered) {
             session.leave_line(&place, timeout).await;
         }
     }
 
-    /// Replies to a client whose turn has come. Checks the place again after a wait, because the lease may
-    /// have expired meanwhile.
-    async fn locked(self, lined_up: LinedUp) -> Result<LockResponse> {
+    /// Replies to a client whose turn has come. Checks its queue entry again after a wait, because the lease may have
+    /// expired meanwhile.
+    async fn lock_response(self, lined_up: LinedUp) -> Result<LockResponse> {
         let LinedUp { place, first, revision, at, .. } = lined_up;
         if first {
             return Ok(LockResponse { header: self.header_in_term(revision, at.term), key: place.key });

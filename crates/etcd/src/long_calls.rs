@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Api, Refused, Result, requires_leader, timeout_of, within};
+use super::{RpcResult, Api, Refused, Result, requires_leader, timeout_of, within};
 use crate::calls;
 use bellwether_api::credentials::Head;
 use bellwether_api::terms::Call;
@@ -21,19 +21,19 @@ use bellwether_base::error::Error;
 const WATCH: &str = "Watch/Watch";
 
 /// A stream of replies as the generated services want it.
-pub type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The client that waits for a call's result.
 pub struct Waiter<T>(oneshot::Sender<Result<T>>);
 
 impl<T> Waiter<T> {
     /// Returns when the client has given up.
-    pub async fn gone(&mut self) {
+    pub async fn closed(&mut self) {
         self.0.closed().await;
     }
 
     /// Sends the result. Returns false if the client has given up and will never see the result.
-    pub fn answer(self, result: Result<T>) -> bool {
+    pub fn send(self, result: Result<T>) -> bool {
         self.0.send(result).is_ok()
     }
 }
@@ -41,11 +41,11 @@ impl<T> Waiter<T> {
 impl Api {
     /// Answers a call with one reply that may take as long as the client waits. `work` runs to its end even
     /// if the client disconnects, because it may have to clean up.
-    pub async fn waiting<Q, T: Send + 'static, F>(
+    pub async fn blocking_unary<Q, T: Send + 'static, F>(
         &self,
         request: Request<Q>,
         work: impl FnOnce(Api, Q, Waiter<T>) -> F,
-    ) -> Answer<T>
+    ) -> RpcResult<T>
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -58,21 +58,21 @@ impl Api {
 
     /// Answers a call with one reply whose work may take longer than any timeout. The work goes on if the
     /// client disconnects.
-    pub async fn long<Q, T: Send + 'static, F>(
+    pub async fn long_unary<Q, T: Send + 'static, F>(
         &self,
         request: Request<Q>,
         work: impl FnOnce(Api, Q) -> F,
-    ) -> Answer<T>
+    ) -> RpcResult<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
         let answered = |api, message, waiter: Waiter<T>| {
             let work = work(api, message);
             async move {
-                waiter.answer(work.await);
+                waiter.send(work.await);
             }
         };
-        self.waiting(request, answered).await
+        self.blocking_unary(request, answered).await
     }
 
     async fn wait<Q, T: Send + 'static, F>(
@@ -86,7 +86,7 @@ impl Api {
     {
         let _permit = self.common.long_calls.enter().map_err(Refused::Other)?;
         drop(self.enter(Head::of(&request))?);
-        let api = self.identified(call, Head::of(&request)).await?;
+        let api = self.identify(call, Head::of(&request)).await?;
         let timeout = timeout_of(request.metadata().as_ref());
         let (sender, answer) = oneshot::channel();
         tokio::spawn(work(api, request.into_inner(), Waiter(sender)));
@@ -104,7 +104,7 @@ impl Api {
         &self,
         request: Request<Q>,
         replies: impl FnOnce(Api, Q) -> S,
-    ) -> Answer<Replies<T>>
+    ) -> RpcResult<ResponseStream<T>>
     where
         T: Send + 'static,
         S: Stream<Item = Result<T, Status>> + Send + 'static,
@@ -113,7 +113,7 @@ impl Api {
         let began = self.begin(call);
         let permit = self.common.long_calls.enter().map_err(|error| Refused::Other(error).in_stream())?;
         drop(self.enter(Head::of(&request)).map_err(Refused::in_stream)?);
-        let api = match self.identified(call, Head::of(&request)).await {
+        let api = match self.identify(call, Head::of(&request)).await {
             // As in etcd, such a client may open a stream of watches, but none of its watches is created.
             Err(Refused::Unauthorized(_)) if call.label() == WATCH => self.clone(),
             api => api.map_err(Refused::in_stream)?,
@@ -123,11 +123,11 @@ impl Api {
         let replies = replies(api.clone(), request.into_inner());
         Ok(Response::new(Box::pin(async_stream::stream! {
             let _permit = permit;
-            let mut end = End { api: &api, call, began, error: Some(Status::cancelled("the client left")) };
+            let mut guard = StreamMetricsGuard { api: &api, call, began, error: Some(Status::cancelled("the client left")) };
             let mut leaderless = std::pin::pin!(api.session.leaderless());
             let mut overdue = std::pin::pin!(tokio::time::sleep(timeout.unwrap_or_default()));
             let mut replies = std::pin::pin!(replies);
-            end.error = loop {
+            guard.error = loop {
                 tokio::select! { biased;
                     () = leaderless.as_mut(), if needs_leader => break Some(Status::from(Refused::NoLeader)),
                     () = overdue.as_mut(), if timeout.is_some() => break Some(Status::from(Refused::DeadlineExceeded)),
@@ -138,7 +138,7 @@ impl Api {
                     },
                 }
             };
-            if let Some(status) = end.error.clone() {
+            if let Some(status) = guard.error.clone() {
                 yield Err(status);
             }
         })))
@@ -146,14 +146,14 @@ impl Api {
 }
 
 /// Counts a stream when it is dropped, because the client may leave at any moment.
-struct End<'a> {
+struct StreamMetricsGuard<'a> {
     api: &'a Api,
     call: &'static Call,
     began: Instant,
     error: Option<Status>,
 }
 
-impl Drop for End<'_> {
+impl Drop for StreamMetricsGuard<'_> {
     fn drop(&mut self) {
         self.api.count(self.call, self.began, self.error.as_ref());
     }

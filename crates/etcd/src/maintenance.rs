@@ -3,8 +3,8 @@
 use futures::Stream;
 use tonic::{Request, Status};
 
-use super::long_calls::Replies;
-use super::{Answer, Api, Refused, Result};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api, Refused, Result};
 use bellwether_base::types::{MemberId, Revision, Role};
 use bellwether_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use bellwether_etcd_api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -29,15 +29,15 @@ impl Api {
         let leads = |member: &&bellwether_node::MemberStatus| Some(&member.name) == status.leader.as_ref();
         let me = status.members.iter().find(|member| Some(member.id) == status.member);
         let no_leader = status.leader.is_none().then(|| Refused::NoLeader.to_string());
-        let say = |alarm: AlarmMember| {
+        let describe = |alarm: AlarmMember| {
             format!("memberID:{} alarm:{}", alarm.member_id, alarm.alarm().as_str_name())
         };
-        let alarms = self.session.alarms().into_iter().map(alarm_member).map(say);
+        let alarms = self.session.alarms().into_iter().map(alarm_member).map(describe);
         let alarm = self.session.state_alarm().map(|alarm| alarm.to_string());
         // A new member has an empty store until it has received the cluster's data.
-        let is_filled = me.is_some_and(|me| me.voter || me.stays_learner) && status.applied.is_some();
+        let has_data = me.is_some_and(|me| me.voter || me.stays_learner) && status.applied.is_some();
         Ok(StatusResponse {
-            header: self.header(if is_filled { status.revision } else { 0 }),
+            header: self.header(if has_data { status.revision } else { 0 }),
             version: ETCD_VERSION.to_owned(),
             db_size: bytes,
             db_size_in_use: i64::try_from(stats.row_bytes).unwrap_or(i64::MAX),
@@ -58,7 +58,7 @@ impl Api {
         let asked = kind_of(request.alarm());
         let raised = match request.action() {
             AlarmAction::Get => {
-                self.session.readable(self.newest(false)).await?;
+                self.session.readable(self.read_options(false)).await?;
                 let mut alarms = self.session.alarms();
                 alarms.retain(|alarm| asked.is_none_or(|kind| alarm.kind == kind));
                 let alarms = alarms.into_iter().map(alarm_member).collect();
@@ -73,9 +73,9 @@ impl Api {
         let alarm = RaisedAlarm { member: MemberId(request.member_id), kind };
         // An alarm that was not raised is not reported as cleared. An alarm of this node itself is, as in etcd, but
         // it comes back at once if its cause is still there.
-        let told = raised || self.session.alarms().contains(&alarm);
-        let (done, at) = self.session.set_alarm(alarm, raised, self.committed()).await?.applied()?;
-        let alarms = told.then(|| alarm_member(alarm)).into_iter().collect();
+        let is_reported = raised || self.session.alarms().contains(&alarm);
+        let (done, at) = self.session.set_alarm(alarm, raised, self.write_options()).await?.applied()?;
+        let alarms = is_reported.then(|| alarm_member(alarm)).into_iter().collect();
         Ok(AlarmResponse { header: self.header_in_term(done.revision, at.term), alarms })
     }
 
@@ -94,7 +94,7 @@ impl Api {
 
     async fn hash(&self, _: HashRequest) -> Result<HashResponse> {
         let (_, hash) = self.session.state_hash().await?;
-        Ok(HashResponse { header: self.header_now(), hash: short(hash) })
+        Ok(HashResponse { header: self.header_now(), hash: truncate_hash(hash) })
     }
 
     async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse> {
@@ -102,7 +102,7 @@ impl Api {
         let hashed = self.session.hash_of_keys(at).await?;
         Ok(HashKvResponse {
             header: self.header_now(),
-            hash: short(hashed.hash),
+            hash: truncate_hash(hashed.hash),
             compact_revision: hashed.compacted.map_or(-1, Revision::cast_signed),
             hash_revision: hashed.revision.cast_signed(),
         })
@@ -156,46 +156,46 @@ fn alarm_member(RaisedAlarm { member, kind }: RaisedAlarm) -> AlarmMember {
 
 /// Cuts a hash to the number of bits that etcd's hashes have. Only hashes of Bellwether members can be
 /// compared.
-fn short(hash: [u8; 32]) -> u32 {
+fn truncate_hash(hash: [u8; 32]) -> u32 {
     u32::from_le_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
 
 impl Service for Maintenance {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Answer<AlarmResponse> {
+    async fn alarm(&self, request: Request<AlarmRequest>) -> RpcResult<AlarmResponse> {
         self.0.unary(request, async |api, request| api.alarms(request).await).await
     }
 
-    async fn status(&self, request: Request<StatusRequest>) -> Answer<StatusResponse> {
+    async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusResponse> {
         self.0.unary(request, async |api, request| api.status(request).await).await
     }
 
-    async fn hash(&self, request: Request<HashRequest>) -> Answer<HashResponse> {
+    async fn hash(&self, request: Request<HashRequest>) -> RpcResult<HashResponse> {
         self.0.unary(request, async |api, request| api.hash(request).await).await
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Answer<HashKvResponse> {
+    async fn hash_kv(&self, request: Request<HashKvRequest>) -> RpcResult<HashKvResponse> {
         self.0.unary(request, async |api, request| api.hash_kv(request).await).await
     }
 
-    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Answer<MoveLeaderResponse> {
+    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> RpcResult<MoveLeaderResponse> {
         self.0.unary(request, async |api, request| api.move_leader(request).await).await
     }
 
-    async fn defragment(&self, request: Request<DefragmentRequest>) -> Answer<DefragmentResponse> {
+    async fn defragment(&self, request: Request<DefragmentRequest>) -> RpcResult<DefragmentResponse> {
         let shrink = |api: Api, _| async move {
             api.session.shrink().await?;
             Ok(DefragmentResponse { header: None })
         };
-        self.0.long(request, shrink).await
+        self.0.long_unary(request, shrink).await
     }
 
-    async fn downgrade(&self, request: Request<DowngradeRequest>) -> Answer<DowngradeResponse> {
+    async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
         self.0.unary(request, async |api, request| api.downgrade(&request)).await
     }
 
-    type SnapshotStream = Replies<SnapshotResponse>;
+    type SnapshotStream = ResponseStream<SnapshotResponse>;
 
-    async fn snapshot(&self, request: Request<SnapshotRequest>) -> Answer<Self::SnapshotStream> {
+    async fn snapshot(&self, request: Request<SnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         self.0.stream(request, |api, _| api.snapshot()).await
     }
 }

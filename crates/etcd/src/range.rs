@@ -53,14 +53,14 @@ pub enum RangeReply {
 }
 
 /// The part of a range that has been read.
-struct Begun {
+struct PartialRange {
     read: RangeRead,
     reply: RangeResponse,
     /// The size of the keys and values that have been read.
     bytes: usize,
 }
 
-impl Begun {
+impl PartialRange {
     fn new(api: &Api, read: RangeRead) -> Self {
         let reply = RangeResponse { header: api.header(read.revision()), ..RangeResponse::default() };
         Self { read, reply, bytes: 0 }
@@ -83,48 +83,48 @@ impl Begun {
 impl Api {
     /// Reads the whole reply, unless it is too long for the memory of this node.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        let mut begun = Begun::new(self, self.begin_range(request).await?);
-        while begun.step()? {
-            self.require_room_for(&begun)?;
+        let mut partial = PartialRange::new(self, self.begin_range(request).await?);
+        while partial.step()? {
+            self.require_room_for(&partial)?;
             self.common.long_reads.next_step().await;
         }
-        Ok(begun.whole())
+        Ok(partial.whole())
     }
 
     /// Returns the whole reply if it is short, and otherwise a reply that is sent while it is read.
     pub async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
-        let mut begun = Begun::new(self, self.begin_range(request).await?);
-        if begun.step()? {
+        let mut partial = PartialRange::new(self, self.begin_range(request).await?);
+        if partial.step()? {
             // On the heap: most calls have been answered before this line, and all of them would carry this
             // state.
-            return Box::pin(self.go_on(begun)).await;
+            return Box::pin(self.continue_range(partial)).await;
         }
-        Ok(RangeReply::Whole(begun.whole()))
+        Ok(RangeReply::Whole(partial.whole()))
     }
 
-    async fn go_on(&self, mut begun: Begun) -> Result<RangeReply> {
+    async fn continue_range(&self, mut partial: PartialRange) -> Result<RangeReply> {
         loop {
             self.common.long_reads.next_step().await;
-            if !begun.step()? {
-                return Ok(RangeReply::Whole(begun.whole()));
+            if !partial.step()? {
+                return Ok(RangeReply::Whole(partial.whole()));
             }
-            if begun.bytes > STREAMED_BYTES
-                && let Some(rest) = begun.read.fork()
+            if partial.bytes > STREAMED_BYTES
+                && let Some(rest) = partial.read.fork()
             {
                 let (long_reads, permit) = (self.common.long_reads.clone(), self.common.long_calls.enter()?);
-                let streamed = StreamedRange::new(begun.reply, begun.read, rest, long_reads, permit).await?;
+                let streamed = StreamedRange::new(partial.reply, partial.read, rest, long_reads, permit).await?;
                 return Ok(RangeReply::Streamed(Box::new(streamed)));
             }
             // A sorted range is built whole, and its JSON takes several times its size.
             if self.common.over_json {
-                self.require_room_for(&begun)?;
+                self.require_room_for(&partial)?;
             }
         }
     }
 
     /// Refuses a reply that is too long to be built whole.
-    fn require_room_for(&self, begun: &Begun) -> Result<()> {
-        let fits = begun.bytes <= self.session.config().memory.range_bytes;
+    fn require_room_for(&self, partial: &PartialRange) -> Result<()> {
+        let fits = partial.bytes <= self.session.config().memory.range_bytes;
         if fits { Ok(()) } else { Err(Refused::ReplyTooLarge) }
     }
 
@@ -133,7 +133,7 @@ impl Api {
             self.refuse_as_learner()?;
         }
         check::range(&request)?;
-        let options = self.newest(request.serializable);
+        let options = self.read_options(request.serializable);
         Ok(self.session.range(convert::range(request), options).await?)
     }
 
@@ -147,17 +147,17 @@ impl Api {
             refuse_unordered(&request)?;
             let mut read = self.begin_range(request).await?;
             read.give_way();
-            let mut goes_on = true;
+            let mut has_more = true;
             let mut is_first = true;
-            while goes_on {
+            while has_more {
                 let mut part = RangeResponse::default();
-                goes_on = read.step(|kv| part.kvs.push(kv.into())).map_err(Refused::from)?;
+                has_more = read.step(|kv| part.kvs.push(kv.into())).map_err(Refused::from)?;
                 if std::mem::take(&mut is_first) && part.kvs.len() > FIRST_PART_KEYS {
                     let rest = part.kvs.split_off(FIRST_PART_KEYS);
                     let first = RangeResponse { kvs: std::mem::replace(&mut part.kvs, rest), ..RangeResponse::default() };
                     yield streamed(first);
                 }
-                if !goes_on {
+                if !has_more {
                     part.header = self.header(read.revision());
                     (part.count, part.more) = summary(&read);
                 } else if part.kvs.is_empty() {
@@ -250,14 +250,14 @@ impl StreamedRange {
             // Compaction waits for this read as long as for any other request. After that it may end the read.
             let mut waited_for = Some(Instant::now() + REQUEST_LIFE);
             yield Frame::data(first);
-            let mut goes_on = true;
-            while goes_on {
+            let mut has_more = true;
+            while has_more {
                 long_reads.next_step().await;
                 if waited_for.take_if(|until| *until <= Instant::now()).is_some() {
                     rest.give_way();
                 }
                 let mut part = RangeResponse::default();
-                goes_on = rest.step(|kv| part.kvs.push(kv.into())).map_err(axum::Error::new)?;
+                has_more = rest.step(|kv| part.kvs.push(kv.into())).map_err(axum::Error::new)?;
                 if !part.kvs.is_empty() {
                     yield Frame::data(Bytes::from(part.encode_to_vec()));
                 }

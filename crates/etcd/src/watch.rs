@@ -3,10 +3,10 @@
 //! A client's login is checked for each watch that it creates, because a stream may outlive its token. If the
 //! login is not valid, the response says so, and the stream and its other watches go on.
 //!
-//! Each stream has one task, which reads the requests and writes the responses. While a client does not read,
-//! its task stands still, and no events gather for it: see the node's `watch`. The events arrive encoded, and all
-//! clients that watch the same keys share them. So the response is a type of our own ([`Response`]), which on
-//! the wire is the same as etcd's.
+//! Each stream has one task, which reads the requests and writes the responses. While a client does not read, its
+//! task is blocked, and no events are buffered for it: see the node's `watch`. The events arrive encoded, and all
+//! clients that watch the same keys share them. So the response is a type of our own ([`Response`]), which on the
+//! wire is the same as etcd's.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,8 +20,8 @@ use tonic_prost::ProstCodec;
 use tower::Service;
 
 use super::error::code_name;
-use super::long_calls::Replies;
-use super::{Answer, Api, GZIP, Refused};
+use super::long_calls::ResponseStream;
+use super::{RpcResult, Api, GZIP, Refused};
 use bellwether_api::credentials::KeptHead;
 use bellwether_base::error::Error;
 use bellwether_base::types::Revision;
@@ -80,7 +80,7 @@ pub fn service(
     })
 }
 
-async fn open(api: Api, request: Request<Streaming<WatchRequest>>) -> Answer<Replies<Response>> {
+async fn open(api: Api, request: Request<Streaming<WatchRequest>>) -> RpcResult<ResponseStream<Response>> {
     // A refusal at this point is an error of the call, not of the stream.
     let watches = api.session.watch(api.timeout()).await.map_err(|error| Refused::from(error).in_stream())?;
     let head = KeptHead::of(&request);
@@ -103,19 +103,19 @@ impl WatchCall {
     fn run(mut self) -> impl Stream<Item = Result<Response, Status>> + Send {
         async_stream::stream! {
             // A client that sends no more requests may continue to listen.
-            let mut asks = true;
+            let mut has_more_requests = true;
             loop {
                 let responses = tokio::select! { biased;
-                    request = self.requests.message(), if asks => match request {
+                    request = self.requests.message(), if has_more_requests => match request {
                         Ok(Some(request)) => Ok(self.handle_request(request).await),
                         Ok(None) => {
-                            asks = false;
+                            has_more_requests = false;
                             Ok(Vec::new())
                         }
                         Err(status) => Err(status),
                     },
                     delivery = self.watches.next() => match delivery {
-                        Ok(WatchEvent::Delivery(delivery)) => Ok(self.tell(delivery)),
+                        Ok(WatchEvent::Delivery(delivery)) => Ok(self.responses_for(delivery)),
                         Ok(WatchEvent::Forbidden { id, why }) => Ok(vec![self.forbidden(id, why)]),
                         Err(why) => Err(ended(why)),
                     },
@@ -171,11 +171,11 @@ impl WatchCall {
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<CreatedWatch, NotCreated> {
         let spec = spec_of(request)?;
-        let api = self.api.identified_again(&self.head).await?;
+        let api = self.api.reidentify(&self.head).await?;
         Ok(self.watches.create(&api.session, spec)??)
     }
 
-    fn tell(&mut self, delivery: Delivery) -> Vec<Response> {
+    fn responses_for(&mut self, delivery: Delivery) -> Vec<Response> {
         match delivery {
             Delivery::Events { id, events, revision, lags } => {
                 let revision = if lags { self.watches.revision() } else { revision };
@@ -221,7 +221,7 @@ fn ended(why: Ended) -> Status {
     }
 }
 
-/// etcd's text for a watch that was refused or ended.
+/// etcd's message for a watch that was refused or ended.
 #[derive(Debug, PartialEq)]
 struct NotCreated(String);
 

@@ -1,7 +1,7 @@
 //! A point in the history as people type it: a revision, `10 minutes ago`, or a date and time.
 //!
-//! The node and the command line share this grammar. Only the command line knows the user's time zone, so it
-//! converts local times to UTC, and a node refuses them. A text with two readings is refused, never guessed.
+//! The node and the command line share this grammar. Only the command line knows the user's time zone, so it converts
+//! local times to UTC, and a node refuses them. Ambiguous input is rejected, never guessed.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The way of every request: from its route, through admission and authentication, to its handler and back.
+//! The path of every request: from its route, through admission and authentication, to its handler and back.
 
 use std::sync::{Arc, OnceLock};
 
@@ -46,11 +46,11 @@ impl Dispatcher {
     ) -> Response<Body> {
         let (began, method) = (Instant::now(), request.method().clone());
         let found = routes::find_http(&method, request.uri().path());
-        let surface = if let Found::Surface(surface) = found { Some(surface) } else { None };
+        let spec = if let Found::Surface(spec) = found { Some(spec) } else { None };
         let event_source = EventSource::of(&request);
 
         let answer = match found {
-            Found::Surface(surface) => self.admit_and_handle(surface, remote, request).await,
+            Found::Surface(spec) => self.admit_and_handle(spec, remote, request).await,
             Found::Preflight => Ok(cors::preflight()),
             Found::OtherMethod => {
                 Err(ApiError::method_not_allowed(&routes::methods_of(request.uri().path())))
@@ -59,24 +59,24 @@ impl Dispatcher {
         };
         let mut response = answer.unwrap_or_else(|error| {
             let as_stream = event_source.and_then(|client| client.refusal(&error));
-            as_stream.unwrap_or_else(|| self.refuse(surface, error))
+            as_stream.unwrap_or_else(|| self.refuse(spec, error))
         });
 
         if method == Method::HEAD {
             reply::strip_body(&mut response);
         }
         // The reply to a change is never refused for its size, because the change has been made.
-        let may_refuse = !surface.is_some_and(HttpSurface::changes_cluster);
+        let may_refuse = !spec.is_some_and(HttpSurface::changes_cluster);
         let held = memory::hold(&self.shared.replies, response, may_refuse);
-        let mut response = held.unwrap_or_else(|error| self.refuse(surface, error));
+        let mut response = held.unwrap_or_else(|error| self.refuse(spec, error));
         cors::allow(response.headers_mut());
-        reply::keep_fresh(&method, &mut response);
+        reply::require_revalidation(&method, &mut response);
 
-        self.measure(&method, surface, &response, began);
+        self.measure(&method, spec, &response, began);
         response
     }
 
-    /// The member for which the request is meant, unless that is this node.
+    /// The member that the request is addressed to, unless that is this node.
     pub fn addressee(&self, headers: &http::HeaderMap) -> Option<String> {
         relay::addressee(&self.session, headers)
     }
@@ -94,40 +94,40 @@ impl Dispatcher {
             let route = (head.method.as_str(), head.uri.path());
             let sender = Head { headers: &head.headers, remote };
             let session = credentials::identify(&self.session, sender, Right::Read, route).await?;
-            relay::pass_on(&session, &self.shared, member, http::Request::from_parts(head, body)).await
+            relay::forward(&session, &self.shared, member, http::Request::from_parts(head, body)).await
         };
         let mut response = relaying.await.unwrap_or_else(|error| error.into_response(may_write, is_v1));
-        // The response speaks of the other member, or of the way to it.
+        // An error here concerns the other member or the link to it, not this node.
         response.extensions_mut().insert(bellwether_api::ByDesign);
         cors::allow(response.headers_mut());
         response
     }
 
-    /// Admits the request, finds out who has sent it, and calls its handler.
+    /// Admits the request, authenticates its sender, and calls its handler.
     async fn admit_and_handle<B: RequestBody>(
         &self,
-        surface: &HttpSurface,
+        spec: &HttpSurface,
         remote: Option<&Arc<Remote>>,
         request: http::Request<B>,
     ) -> ApiResult {
         let (mut parts, body) = request.into_parts();
         let head = Head { headers: &parts.headers, remote: remote.or_else(|| parts.extensions.get()) };
-        let _permit = match surface.terms.limit {
+        let _permit = match spec.terms.limit {
             Limit::Requests => Some(self.admission.enter_for(head.remote)?),
             Limit::None | Limit::LongCalls => None,
         };
 
         let route = (parts.method.as_str(), parts.uri.path());
-        let session = credentials::identify(&self.session, head, surface.terms.right, route).await?;
+        let session = credentials::identify(&self.session, head, spec.terms.right, route).await?;
         // The id helps to impersonate a member, so routes without a login neither show nor confirm it.
-        let names_cluster = surface.terms.right != Right::None;
+        let names_cluster = spec.terms.right != Right::None;
         if names_cluster {
             conditions::check_cluster(&parts.headers, self.cluster())?;
         }
 
-        let contract = surface.route.contract();
+        let contract = spec.route.contract();
         let mut request = Request::new(&session, &self.shared, contract, &parts.uri, &mut parts.headers)?;
-        let answer = routes::handle(surface.route, &mut request, body, &self.scrape).await;
+        let answer = routes::handle(spec.route, &mut request, body, &self.scrape).await;
         let mut response = answer.map_err(|error| request.refusal(error))?;
         if let Some(warning) = request.query.warning().and_then(|text| HeaderValue::from_str(text).ok()) {
             response.headers_mut().insert("x-bellwether-warning", warning);
@@ -147,16 +147,16 @@ impl Dispatcher {
 
     /// Builds the reply for a refusal. Refusals also say which node answered, except after an overload, when a
     /// refusal must cost next to nothing. Under `/v1`, refusals are `application/problem+json`.
-    fn refuse(&self, surface: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
-        let is_v1 = surface.is_some_and(|surface| surface.path.starts_with("/v1/"));
-        let response = error.into_response(surface.is_some_and(HttpSurface::changes_cluster), is_v1);
+    fn refuse(&self, spec: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
+        let is_v1 = spec.is_some_and(|spec| spec.path.starts_with("/v1/"));
+        let response = error.into_response(spec.is_some_and(HttpSurface::changes_cluster), is_v1);
         if response.status() == StatusCode::GATEWAY_TIMEOUT {
             self.session.metrics().request_timeouts.inc();
         }
 
-        let is_limited = surface.is_some_and(|surface| surface.terms.limit != Limit::None);
+        let is_limited = spec.is_some_and(|spec| spec.terms.limit != Limit::None);
         if is_limited && response.status() != StatusCode::TOO_MANY_REQUESTS {
-            return reply::from_here(&self.session, response);
+            return reply::with_node_headers(&self.session, response);
         }
         response
     }
@@ -164,20 +164,20 @@ impl Dispatcher {
     fn measure(
         &self,
         method: &Method,
-        surface: Option<&HttpSurface>,
+        spec: Option<&HttpSurface>,
         response: &Response<Body>,
         began: Instant,
     ) {
         let by_labels = || {
-            let route = surface.map_or("other", |surface| surface.path);
+            let route = spec.map_or("other", |spec| spec.path);
             let labels =
                 RequestLabels { method: method_label(method), route, status: status_class(response) };
             self.session.metrics().request_seconds.get_or_create(&labels).clone()
         };
 
         let seconds = began.elapsed().as_secs_f64();
-        match surface.filter(|surface| surface.method == *method && response.status().is_success()) {
-            Some(surface) => self.successes[surface.route as usize].get_or_init(by_labels).observe(seconds),
+        match spec.filter(|spec| spec.method == *method && response.status().is_success()) {
+            Some(spec) => self.successes[spec.route as usize].get_or_init(by_labels).observe(seconds),
             None => by_labels().observe(seconds),
         }
     }

@@ -39,7 +39,7 @@ fn grouped(number: usize) -> String {
 
 #[test]
 fn every_parameter() {
-    for name in HTTP.iter().flat_map(|surface| surface.query).map(|param| param.name) {
+    for name in HTTP.iter().flat_map(|spec| spec.query).map(|param| param.name) {
         assert!(
             PAGE.contains(&format!("`{name}=")) || PAGE.contains(&format!("`{name}`")),
             "{name} is not on the page"
@@ -47,7 +47,7 @@ fn every_parameter() {
     }
 }
 
-/// The texts of all errors. They follow the error's code, as in `"not-found", "Not found"`, or are written as
+/// The messages of all errors. They follow the error's code, as in `"not-found", "Not found"`, or are written as
 /// JSON.
 fn errors() -> Vec<String> {
     let of_api = include_str!("reply/error.rs").lines();

@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{Request, Response, StatusCode};
 
 use crate::reply::error::ApiError;
-use crate::reply::events::{FROM_THE_PRESENT, LAST_EVENT_ID};
+use crate::reply::events::{FROM_CURRENT_STATE, LAST_EVENT_ID};
 use crate::request::params::INITIAL;
 use crate::request::query::Query;
 use crate::routes::Route;
@@ -12,9 +12,9 @@ use bellwether_api::event_source;
 
 /// A client that reconnects by itself when a stream ends, but gives up after a status other than 200.
 pub struct EventSource {
-    /// The id with which it has come back.
+    /// The `Last-Event-ID` with which it has reconnected.
     id: Option<String>,
-    /// Whether it begins with the present keys.
+    /// Whether it asks for the current keys first.
     wants_keys: bool,
 }
 
@@ -35,7 +35,7 @@ impl EventSource {
     pub fn refusal(&self, error: &ApiError) -> Option<Response<Body>> {
         let id = match (error.status(), error.oldest_revision()) {
             // The cursor is of no use any more, so the client gets one that works.
-            (StatusCode::GONE, _) if self.wants_keys => Some(FROM_THE_PRESENT.to_owned()),
+            (StatusCode::GONE, _) if self.wants_keys => Some(FROM_CURRENT_STATE.to_owned()),
             (StatusCode::GONE, Some(oldest)) => Some(oldest.saturating_sub(1).to_string()),
             (status, _) if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() => {
                 self.id.clone()

@@ -138,11 +138,11 @@ fn http_requests_of_random_pieces_are_answered() {
     let app = runtime.block_on(async { Api::of(&leading_node().await) });
     explore("http_requests_of_random_pieces", 128, |input| {
         let Some(request) = request(input) else { return };
-        let told = format!("{request:?}");
+        let description = format!("{request:?}");
         runtime.block_on(async {
             let reply = app.clone().dispatch(request).await;
             let (status, is_json) = (reply.status(), is_json(reply.headers()));
-            assert!(STATUSES.contains(&status.as_u16()), "{status} for {told}");
+            assert!(STATUSES.contains(&status.as_u16()), "{status} for {description}");
             let body = reply.into_body().collect().await.expect("a whole body").to_bytes();
             if is_json && !body.is_empty() {
                 serde_json::from_slice::<serde_json::Value>(&body)
@@ -156,18 +156,18 @@ fn is_json(headers: &http::HeaderMap) -> bool {
     headers.get("content-type").is_some_and(|kind| kind.to_str().is_ok_and(|kind| kind.contains("json")))
 }
 
-/// Each input selects up to this many pieces, so most texts have hundreds of characters.
+/// Each input selects up to this many pieces, so most strings have hundreds of characters.
 const LONG_PIECES: usize = 64;
 
 #[test]
 fn queries_of_random_pieces_are_parsed_or_refused() {
     explore("queries_of_random_pieces", LONG_PIECES, |input| {
         let text = text_of(QUERIES, input);
-        for surface in HTTP {
-            drop(Query::parse(Some(&text), surface.query));
-            // A whole query is seldom valid, so each parameter also gets the text as its value.
-            for param in surface.query {
-                drop(Query::parse(Some(&format!("{}={}", param.name, text.replace('&', ""))), surface.query));
+        for spec in HTTP {
+            drop(Query::parse(Some(&text), spec.query));
+            // A whole query is seldom valid, so each parameter also gets the string as its value.
+            for param in spec.query {
+                drop(Query::parse(Some(&format!("{}={}", param.name, text.replace('&', ""))), spec.query));
             }
         }
     });
@@ -214,7 +214,7 @@ fn times_of_random_pieces_are_read_back_or_refused() {
     let now = "2026-01-31T23:00:00Z".parse().expect("a time");
     let zone = chrono::FixedOffset::east_opt(-86_399);
     explore("times_of_random_pieces", LONG_PIECES, |input| {
-        // A whole text is seldom valid, but its short parts often are.
+        // A whole string is seldom valid, but its short parts often are.
         for pieces in (1..=4).flat_map(|count| input.windows(count)).chain([input]) {
             let text = text_of(TIMES, pieces);
             if let Ok(At::Ago(ago)) = At::parse(&text, now, zone.as_ref()) {

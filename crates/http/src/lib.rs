@@ -118,7 +118,7 @@ impl Api {
         self.dispatcher.addressee(request.headers())
     }
 
-    /// Has the request answered by its [`Api::addressee`]. Trailers and WebSockets cannot be passed on.
+    /// Forwards the request to its [`Api::addressee`]. Trailers and WebSockets cannot be passed on.
     pub async fn relay<B: RequestBody>(self, member: String, request: Request<B>) -> Response<Body> {
         if media::has_type(request.headers(), GRPC) || request.extensions().get::<FromSocket>().is_some() {
             let refusal =
@@ -159,6 +159,6 @@ pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
         as_stream
             .unwrap_or_else(|| error.into_response(!request.method().is_safe(), path.starts_with("/v1/")))
     });
-    reply::keep_fresh(request.method(), &mut response);
+    reply::require_revalidation(request.method(), &mut response);
     response
 }

@@ -8,7 +8,7 @@
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-use crate::reply::error::{ApiResult, Facts, Problem};
+use crate::reply::error::{ApiResult, ErrorBody, Problem};
 use crate::request::{Idempotency, Request};
 use crate::routes::params::{Param, Takes};
 use crate::routes::schema::{self, JSON, Schema};
@@ -22,12 +22,12 @@ pub fn get(request: &Request<'_>) -> ApiResult {
     Ok(request.reply(&document(request.session.config().lab)))
 }
 
-/// The whole description. The laboratory's requests are in it if they are served.
+/// The whole description. The lab's requests are in it if they are served.
 pub fn document(lab: bool) -> Value {
     let mut paths = Map::new();
-    for surface in HTTP.iter().filter(|surface| lab || !surface.path.starts_with(LAB_PREFIX)) {
-        let path = paths.entry(surface.path).or_insert_with(|| json!({}));
-        path[surface.method.as_str().to_lowercase()] = operation(surface);
+    for spec in HTTP.iter().filter(|spec| lab || !spec.path.starts_with(LAB_PREFIX)) {
+        let path = paths.entry(spec.path).or_insert_with(|| json!({}));
+        path[spec.method.as_str().to_lowercase()] = operation(spec);
     }
     let mut replies = schema::generator();
     json!({
@@ -43,7 +43,7 @@ pub fn document(lab: bool) -> Value {
         "components": {
             "schemas": {
                 "Problem": replies.subschema_for::<Problem<'_>>(),
-                "Error": replies.subschema_for::<Facts>(),
+                "Error": replies.subschema_for::<ErrorBody>(),
             },
             "securitySchemes": {
                 "password": {"type": "http", "scheme": "basic"},
@@ -53,33 +53,33 @@ pub fn document(lab: bool) -> Value {
     })
 }
 
-fn operation(surface: &HttpSurface) -> Value {
-    let schema = surface.route.schema();
+fn operation(spec: &HttpSurface) -> Value {
+    let schema = spec.route.schema();
     let mut operation = json!({
-        "operationId": format!("{:?}", surface.route),
-        "summary": surface.terms.about,
-        "parameters": parameters(surface, &schema),
-        "responses": responses(surface, &schema),
+        "operationId": format!("{:?}", spec.route),
+        "summary": spec.terms.about,
+        "parameters": parameters(spec, &schema),
+        "responses": responses(spec, &schema),
     });
     if let Some(body) = schema.body {
         operation["requestBody"] = body;
     }
-    if surface.terms.right != Right::None {
+    if spec.terms.right != Right::None {
         // Authentication may be off, so a request without a login is described, too.
         operation["security"] = json!([{}, {"password": []}, {"token": []}]);
     }
     operation
 }
 
-fn parameters(surface: &HttpSurface, schema: &Schema) -> Vec<Value> {
-    let in_path = surface.parameter().map(|name| {
+fn parameters(spec: &HttpSurface, schema: &Schema) -> Vec<Value> {
+    let in_path = spec.parameter().map(|name| {
         let schema = match name {
             "lease" => lease(),
             _ => json!({"type": "string", "minLength": 1}),
         };
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
-    let in_query = surface.query.iter().map(|Param { name, takes, about }| {
+    let in_query = spec.query.iter().map(|Param { name, takes, about }| {
         let is_time = matches!(takes, Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep);
         let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
         let mut parameter =
@@ -90,14 +90,14 @@ fn parameters(surface: &HttpSurface, schema: &Schema) -> Vec<Value> {
         }
         parameter
     });
-    let in_head = headers(surface, schema).into_iter().map(|(name, about)| {
+    let in_head = headers(spec, schema).into_iter().map(|(name, about)| {
         json!({"name": name, "in": "header", "description": about, "schema": {"type": "string"}})
     });
     in_path.into_iter().chain(in_query).chain(in_head).collect()
 }
 
-fn headers(surface: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static str)> {
-    let supports = surface.route.contract().supports;
+fn headers(spec: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static str)> {
+    let supports = spec.route.contract().supports;
     let supported = [
         (supports.conditions, "If-Match", "the key must have this ETag"),
         (supports.conditions, "If-None-Match", "only `*`: the key must not exist"),
@@ -187,14 +187,14 @@ pub fn txn_body() -> Value {
     form(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
 }
 
-fn responses(surface: &HttpSurface, schema: &Schema) -> Value {
+fn responses(spec: &HttpSurface, schema: &Schema) -> Value {
     let content = Value::Object(schema.reply.clone());
-    let refusal = match surface.path.starts_with("/v1/") {
+    let refusal = match spec.path.starts_with("/v1/") {
         true => json!({PROBLEM: {"schema": {"$ref": "#/components/schemas/Problem"}}}),
         false => json!({JSON: {"schema": {"$ref": "#/components/schemas/Error"}}}),
     };
     let mut responses = json!({"200": {"description": "Success", "content": content.clone()}});
-    for (status, about) in errors(surface, schema) {
+    for (status, about) in errors(spec, schema) {
         responses[status.as_str()] = json!({"description": about, "content": refusal});
     }
     if schema.is_cacheable {
@@ -217,14 +217,14 @@ fn merged(mut content: Value, other: Value) -> Value {
 }
 
 /// The refusals that this request is likely to get, and what they mean.
-fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
-    let has = |name: &str| surface.query.iter().any(|param| param.name == name);
-    let is_served_always = surface.terms.limit == Limit::None;
+fn errors(spec: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
+    let has = |name: &str| spec.query.iter().any(|param| param.name == name);
+    let is_served_always = spec.terms.limit == Limit::None;
     let all = [
         (true, StatusCode::BAD_REQUEST, "The request is invalid"),
-        (surface.terms.right != Right::None, StatusCode::UNAUTHORIZED, "A login is required"),
-        (surface.terms.right != Right::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
-        (surface.parameter().is_some(), StatusCode::NOT_FOUND, "Nothing has this name"),
+        (spec.terms.right != Right::None, StatusCode::UNAUTHORIZED, "A login is required"),
+        (spec.terms.right != Right::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
+        (spec.parameter().is_some(), StatusCode::NOT_FOUND, "Nothing has this name"),
         (
             schema.may_conflict,
             StatusCode::CONFLICT,
@@ -232,7 +232,7 @@ fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static s
         ),
         (has("since") || has("revision"), StatusCode::GONE, "The history is compacted"),
         (
-            surface.route.contract().supports.conditions,
+            spec.route.contract().supports.conditions,
             StatusCode::PRECONDITION_FAILED,
             "The condition does not hold",
         ),
@@ -240,7 +240,7 @@ fn errors(surface: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static s
         (!is_served_always, StatusCode::TOO_MANY_REQUESTS, "The node is overloaded"),
         (!is_served_always, StatusCode::SERVICE_UNAVAILABLE, "Ask another node, or retry"),
         (has("timeout"), StatusCode::GATEWAY_TIMEOUT, "The time is over. The outcome of a write is unknown"),
-        (surface.changes_cluster(), StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
+        (spec.changes_cluster(), StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
     ];
     all.into_iter().filter_map(|(applies, status, about)| applies.then_some((status, about))).collect()
 }
@@ -255,19 +255,19 @@ mod tests {
     fn each_route_and_parameter_is_described() {
         let document = document(true);
         let mut operations = Vec::new();
-        for surface in HTTP {
-            let operation = &document["paths"][surface.path][surface.method.as_str().to_lowercase()];
+        for spec in HTTP {
+            let operation = &document["paths"][spec.path][spec.method.as_str().to_lowercase()];
             operations.push(operation["operationId"].as_str().expect("described"));
             let named = |name: &str| {
                 let parameters = operation["parameters"].as_array().expect("a list");
                 parameters.iter().any(|parameter| parameter["name"] == name)
             };
-            for param in surface.query {
-                assert!(named(param.name), "{} of {}", param.name, surface.path);
+            for param in spec.query {
+                assert!(named(param.name), "{} of {}", param.name, spec.path);
             }
-            assert!(surface.parameter().is_none_or(named), "the parameter in {}", surface.path);
+            assert!(spec.parameter().is_none_or(named), "the parameter in {}", spec.path);
             let success = &operation["responses"]["200"]["content"];
-            assert!(success.as_object().is_some_and(|content| !content.is_empty()), "{}", surface.path);
+            assert!(success.as_object().is_some_and(|content| !content.is_empty()), "{}", spec.path);
         }
         operations.sort_unstable();
         operations.dedup();

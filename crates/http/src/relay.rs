@@ -16,19 +16,20 @@ const MEMBER: HeaderName = HeaderName::from_static("x-bellwether-member");
 /// Far more than the facts about seven members.
 const MAX_GATHERED_BYTES: usize = 1024 * 1024;
 
-/// The member for which the request is meant, unless that is this node.
+/// The member that the request is addressed to, unless that is this node.
 pub fn addressee(session: &Session, headers: &HeaderMap) -> Option<String> {
     let name = String::from_utf8_lossy(headers.get(MEMBER)?.as_bytes());
     (name != session.config().name.as_str()).then(|| name.into_owned())
 }
 
-/// A client repeats its headers after a redirect, so the leader would pass such a request back, forever.
+/// Whether the request names a member. It must not be redirected: a client repeats its headers after a redirect, so
+/// the leader would pass such a request back, forever.
 pub fn names_member(headers: &HeaderMap) -> bool {
     headers.contains_key(MEMBER)
 }
 
 /// Passes on a client's request, and returns the member's response as it comes.
-pub async fn pass_on<B: RequestBody>(
+pub async fn forward<B: RequestBody>(
     session: &Session,
     shared: &Shared,
     name: &str,
@@ -36,7 +37,7 @@ pub async fn pass_on<B: RequestBody>(
 ) -> ApiResult {
     let permit = shared.long_calls.enter()?;
     let (head, sent) = request.into_parts();
-    let (sent, _share) = body::read(&head.headers, sent, &shared.bodies).await?;
+    let (sent, _reservation) = body::read(&head.headers, sent, &shared.bodies).await?;
 
     let response = session.relay(name, http::Request::from_parts(head, sent)).await;
     let response = response.map_err(|error| ApiError::not_relayed(name, error))?;

@@ -12,19 +12,19 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     if cluster.members.is_empty() || cluster.has_quorum() {
         return None;
     }
-    let failed = cluster.members.iter().filter(|member| member.voter && !cluster.works(member));
+    let failed = cluster.members.iter().filter(|member| member.voter && !cluster.is_working(member));
     let nodes: Vec<String> = failed.map(|member| member.node_id.clone()).collect();
     let (majority, voters) = (cluster.majority(), cluster.voters());
-    let emptied = cluster.members.iter().filter(|member| member.voter && cluster.is_emptied(member));
-    let emptied: Vec<String> = emptied.map(|member| member.node_id.clone()).collect();
+    let wiped = cluster.members.iter().filter(|member| member.voter && cluster.is_wiped(member));
+    let wiped: Vec<String> = wiped.map(|member| member.node_id.clone()).collect();
     let recover = format!("{RECOVER}.");
     // A node whose connections all time out cannot tell whether the others are down, or it is cut off itself.
     let may_be_isolated =
         cluster.nodes.len() == 1 && !cluster.members.iter().any(|member| member.refuses_connections);
     let (state, advice) = match cluster.working_voters() < majority {
-        // The others cannot let these nodes in again, even when all of them run.
-        true if voters - emptied.len() < majority => {
-            (format!("{} came back without data", words::list(&emptied)), recover.as_str())
+        // The remaining voters have no quorum to readmit these nodes, even when all of them run.
+        true if voters - wiped.len() < majority => {
+            (format!("{} came back without data", words::list(&wiped)), recover.as_str())
         }
         true if may_be_isolated => (
             format!("{} gets no answer from {}", cluster.nodes[0].node_id, words::list(&nodes)),
@@ -61,7 +61,7 @@ fn why_unanswered(cluster: &Cluster<'_>, member: &Member) -> String {
     }
 }
 
-fn silence_of(cluster: &Cluster<'_>, member: &Member) -> String {
+fn describe_silence(cluster: &Cluster<'_>, member: &Member) -> String {
     match cluster.views_of(member).filter_map(|seen| seen.silent_seconds).max() {
         Some(seconds) => format!("It has not answered the other members for {}.", words::span(seconds)),
         None => "It does not answer the other members.".to_owned(),
@@ -82,24 +82,25 @@ pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
             cause: Cause::MemberDown,
             nodes: vec![node.clone()],
             title: format!("{node} is down."),
-            evidence: format!("{} {}", silence_of(cluster, member), why_unanswered(cluster, member)),
+            evidence: format!("{} {}", describe_silence(cluster, member), why_unanswered(cluster, member)),
             advice,
             command,
         }
     };
-    let is_between_starts = |member: &Member| {
+    let is_restarting = |member: &Member| {
         cluster.views_of(member).any(|seen| seen.restarts > 0)
             && is_explained(findings, &member.node_id, &[Cause::Restarts])
     };
-    // A node that stops while it is being refilled is two members, of which the voter stands for both.
-    let has_former_self = |member: &Member| {
+    // A wiped node that stops while it catches up is listed twice, as the old voter and as the new learner. Only the
+    // voter is reported.
+    let has_old_incarnation = |member: &Member| {
         !member.voter && cluster.members.iter().any(|it| it.voter && it.node_id == member.node_id)
     };
     let down = cluster.members.iter().filter(|member| cluster.is_down(member));
-    down.filter(|member| !is_between_starts(member) && !has_former_self(member)).map(finding).collect()
+    down.filter(|member| !is_restarting(member) && !has_old_incarnation(member)).map(finding).collect()
 }
 
-/// Without a quorum, nobody refills a node, and [`no_quorum`] says what to do.
+/// Wiped nodes that are catching up. Without a quorum they cannot, and [`no_quorum`] says what to do.
 pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
         let node = &member.node_id;
@@ -110,14 +111,14 @@ pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
             severity: if member.voter { Severity::Serious } else { Severity::Warning },
             cause: Cause::Refilling,
             nodes: vec![node.clone()],
-            title: format!("{node} has lost its data, and is being refilled."),
+            title: format!("{node} has lost its data, and is catching up."),
             evidence: words::sentences([Some(lost.to_owned()), state]),
             advice: "Leave it running, and stop no other node until it is ready.".to_owned(),
             command: cluster.command("status --watch"),
         }
     };
-    let emptied = cluster.members.iter().filter(|member| cluster.has_quorum() && cluster.is_emptied(member));
-    emptied.map(finding).collect()
+    let wiped = cluster.members.iter().filter(|member| cluster.has_quorum() && cluster.is_wiped(member));
+    wiped.map(finding).collect()
 }
 
 /// The alarms of etcd's API, which last until an operator clears them.
@@ -192,7 +193,7 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
     outdated.chain(out_of_reach).chain(unprobed).collect()
 }
 
-/// Passes on a node's own explanation.
+/// Reports a node's own reason for not being ready, unless an earlier finding explains it.
 pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let has_no_quorum = findings.iter().any(|finding| finding.cause == Cause::NoQuorum);
     let causes = [

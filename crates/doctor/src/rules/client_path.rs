@@ -1,4 +1,4 @@
-//! Faults that only clients meet, because members have connections of their own.
+//! Faults that affect only clients, because members have connections of their own.
 
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Responses, Unanswered};
@@ -7,11 +7,11 @@ use crate::words;
 
 /// The share of a node's connections from which it is worth looking for a leak. One client gets at most 87.5%.
 const WARNING_SHARE: f64 = 0.8;
-/// Failures in so many of the last ten seconds are more than a burst.
-const LASTING_SECONDS: usize = 3;
-/// Failures are over if so many seconds have had none, although they have had other responses.
-const CALM_SECONDS: usize = 3;
-/// Errors that go on for so many seconds come from a program, and not from a person who mistypes.
+/// Failures in this many of the last ten seconds are more than a burst.
+const SUSTAINED_SECONDS: usize = 3;
+/// Failures are over after this many seconds without one, provided that some requests have succeeded.
+const QUIET_SECONDS: usize = 3;
+/// Errors that go on for this many seconds come from a program, and not from a person who mistypes.
 const CLIENT_ERROR_SECONDS: usize = 6;
 
 pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
@@ -43,16 +43,16 @@ pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// Responses of one kind that have gone on for seconds, and are not over.
-struct Run {
+struct Streak {
     count: u64,
-    /// The responses of all kinds since the run began.
-    of: u64,
-    /// The seconds that have had such a response, and those since the first one.
+    /// The responses of all kinds since the streak began.
+    total: u64,
+    /// The number of seconds with such a response, and the number of seconds since the first one.
     seconds: usize,
     age_seconds: usize,
 }
 
-impl Run {
+impl Streak {
     fn find(facts: &Facts, kind: fn(&Responses) -> u64) -> Option<Self> {
         // A node that is not ready says so, and is expected to refuse requests.
         let first = facts
@@ -64,34 +64,34 @@ impl Run {
         let sum = |kind: fn(&Responses) -> u64| seconds.iter().map(kind).fold(0, u64::saturating_add);
         let affected = seconds.iter().filter(|second| kind(second) > 0).count();
 
-        let is_ongoing = seconds.iter().rev().take(CALM_SECONDS).any(|second| kind(second) > 0);
+        let is_ongoing = seconds.iter().rev().take(QUIET_SECONDS).any(|second| kind(second) > 0);
         // A client that waits for each timeout has few failures, but no success either.
         let is_total = affected > 1 && sum(|second| second.served) == 0;
-        let of = sum(|it| {
+        let total = sum(|it| {
             [it.served, it.failed, it.rejected, it.client_errors].into_iter().fold(0, u64::saturating_add)
         });
-        (is_total || affected >= LASTING_SECONDS && is_ongoing).then(|| Self {
+        (is_total || affected >= SUSTAINED_SECONDS && is_ongoing).then(|| Self {
             count: sum(kind),
-            of,
+            total,
             seconds: affected,
             age_seconds: seconds.len(),
         })
     }
 
     fn is_most(&self) -> bool {
-        self.count > self.of / 2
+        self.count > self.total / 2
     }
 }
 
-/// The nodes whose responses keep failing, whatever the reason. `advice` is that for an unknown cause.
+/// The nodes whose responses keep failing, whatever the reason. `advice` is the advice for an unknown cause.
 pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
-    let runs =
-        cluster.nodes.iter().filter_map(|facts| Some((*facts, Run::find(facts, |second| second.failed)?)));
-    let mut runs: Vec<_> = runs.collect();
-    let is_serious = runs.iter().map(|(_, run)| run.is_most()).max()?;
-    runs.retain(|(_, run)| run.is_most() == is_serious);
+    let streaks =
+        cluster.nodes.iter().filter_map(|facts| Some((*facts, Streak::find(facts, |second| second.failed)?)));
+    let mut streaks: Vec<_> = streaks.collect();
+    let is_serious = streaks.iter().map(|(_, streak)| streak.is_most()).max()?;
+    streaks.retain(|(_, streak)| streak.is_most() == is_serious);
 
-    let evidence = runs.iter().map(|(facts, Run { count, of, .. })| {
+    let evidence = streaks.iter().map(|(facts, Streak { count, total, .. })| {
         let how = match facts.last_failed_status {
             0 => "without a response".to_owned(),
             status => format!("with status {status}"),
@@ -99,12 +99,12 @@ pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
         let reason = facts.last_failure.as_ref().filter(|_| facts.failures.is_some_and(|it| it.is_ongoing()));
         let reason = reason.map(|why| format!(" A recent error: {why}.")).unwrap_or_default();
         Some(format!(
-            "{count} of the last {of} requests to {} failed, the last one {how}.{reason}",
+            "{count} of the last {total} requests to {} failed, the last one {how}.{reason}",
             facts.node_id
         ))
     });
     let evidence = words::sentences(evidence);
-    let nodes: Vec<String> = runs.iter().map(|(facts, _)| facts.node_id.clone()).collect();
+    let nodes: Vec<String> = streaks.iter().map(|(facts, _)| facts.node_id.clone()).collect();
     let verb = if nodes.len() == 1 { "refuses or times out" } else { "refuse or time out" };
     Some(Finding {
         severity: if is_serious { Severity::Serious } else { Severity::Warning },
@@ -128,19 +128,19 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
         return Vec::new();
     }
     let finding = |facts: &&Facts| {
-        let (node, run) = (&facts.node_id, Run::find(facts, |second| second.rejected)?);
+        let (node, streak) = (&facts.node_id, Streak::find(facts, |second| second.rejected)?);
         Some(Finding {
             // One client with an old token must not make a busy cluster look degraded.
-            severity: if run.is_most() { Severity::Warning } else { Severity::Note },
+            severity: if streak.is_most() { Severity::Warning } else { Severity::Note },
             cause: Cause::Logins,
             nodes: vec![node.clone()],
             title: format!(
                 "{node} rejects {} tokens or TLS handshakes.",
-                if run.is_most() { "most" } else { "some" }
+                if streak.is_most() { "most" } else { "some" }
             ),
             evidence: format!(
                 "It has rejected {} of the last {} requests and connections.",
-                run.count, run.of
+                streak.count, streak.total
             ),
             advice: format!(
                 "If the other members accept these clients, compare the clock, BELLWETHER_AUTH_TOKEN and the \
@@ -155,9 +155,9 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
 /// The node works, but an application whose password, role or revision is no longer valid does not.
 pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let run = Run::find(facts, |second| second.client_errors)?;
+        let streak = Streak::find(facts, |second| second.client_errors)?;
         let (node, last) = (&facts.node_id, facts.last_client_error.as_ref()?);
-        if run.seconds < LASTING_SECONDS || run.age_seconds < CLIENT_ERROR_SECONDS {
+        if streak.seconds < SUSTAINED_SECONDS || streak.age_seconds < CLIENT_ERROR_SECONDS {
             return None;
         }
 
@@ -173,16 +173,16 @@ pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
         };
         Some(Finding {
             // One broken client must not make a busy cluster look degraded.
-            severity: if run.is_most() { Severity::Warning } else { Severity::Note },
+            severity: if streak.is_most() { Severity::Warning } else { Severity::Note },
             cause: Cause::ClientErrors,
             nodes: vec![node.clone()],
             title: format!(
                 "{} requests to {node} are wrong or not allowed.",
-                if run.is_most() { "Most" } else { "Some" }
+                if streak.is_most() { "Most" } else { "Some" }
             ),
             evidence: format!(
                 "It has refused {} of the last {}. The last one{client} got status {}.",
-                run.count, run.of, last.status
+                streak.count, streak.total, last.status
             ),
             advice: advice.to_owned(),
             command: cluster.command("top"),
@@ -220,7 +220,7 @@ pub fn endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
             None => (
                 Severity::Warning,
                 format!("The endpoint {url} cannot be used."),
-                "Check its certificate and the way to it. If it leads to no member any more, take it out of the \
+                "Check its certificate and the route to it. If it leads to no member any more, take it out of the \
                  clients' endpoints.",
             ),
         };

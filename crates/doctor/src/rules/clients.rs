@@ -8,7 +8,7 @@ use crate::facts::Latency;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
-/// The requests per second below which no client is worth a look, whatever its share.
+/// The requests per second below which no client is reported, whatever its share.
 const HEAVY_PER_SECOND: f64 = 100.0;
 
 /// Many clusters serve a single application, so this is no finding unless one of its nodes is short of CPU time.
@@ -42,7 +42,7 @@ pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
         cause: Cause::HeavyClient,
         nodes: nodes.iter().map(|facts| facts.node_id.clone()).collect(),
         title: format!("The client {client} causes most of the load."),
-        evidence: words::sentences([cluster.symptoms(), Some(share)]),
+        evidence: words::sentences([cluster.describe_symptoms(), Some(share)]),
         advice: "See which keys it uses. A client that polls should watch instead.".to_owned(),
         command: cluster.command("top"),
     })

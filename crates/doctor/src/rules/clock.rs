@@ -6,10 +6,10 @@ use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
 /// NTP keeps clocks within milliseconds, and a measurement includes up to half a round trip.
-const WRONG_MS: u64 = 2000;
+const MAX_SKEW_MS: u64 = 2000;
 
 /// Blames the members whose clocks are far from the median.
-pub fn wrong(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub fn skew(cluster: &Cluster<'_>) -> Vec<Finding> {
     let clocks_seen_by = |from: &Member| -> Vec<(&Member, i64)> {
         let ahead_ms = |to: &Member| match to.member_id == from.member_id {
             true => Some(0),
@@ -34,10 +34,10 @@ pub fn wrong(cluster: &Cluster<'_>) -> Vec<Finding> {
         evidence,
         command: "timedatectl status".to_owned(),
     };
-    let span = |ms: u64| words::span(ms.saturating_add(WRONG_MS / 2) / 1000);
+    let span = |ms: u64| words::span(ms.saturating_add(MAX_SKEW_MS / 2) / 1000);
     match clocks[..] {
         // Neither of two clocks has a majority.
-        [(a, a_ms), (b, b_ms)] if a_ms.abs_diff(b_ms) >= WRONG_MS => {
+        [(a, a_ms), (b, b_ms)] if a_ms.abs_diff(b_ms) >= MAX_SKEW_MS => {
             let (a, b) = (&a.node_id, &b.node_id);
             let evidence = format!("That of {b} is {} ahead of that of {a}.", span(a_ms.abs_diff(b_ms)));
             vec![finding(
@@ -48,7 +48,7 @@ pub fn wrong(cluster: &Cluster<'_>) -> Vec<Finding> {
         }
         _ => {
             let (_, median) = clocks[clocks.len() / 2];
-            let outliers = clocks.iter().filter(|(_, ms)| ms.abs_diff(median) >= WRONG_MS);
+            let outliers = clocks.iter().filter(|(_, ms)| ms.abs_diff(median) >= MAX_SKEW_MS);
             let of_outlier = |(member, ms): &(&Member, i64)| {
                 let (node, side) = (&member.node_id, if *ms > median { "ahead of" } else { "behind" });
                 let evidence = format!("It is {} {side} the other members.", span(ms.abs_diff(median)));

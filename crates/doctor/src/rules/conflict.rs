@@ -24,7 +24,7 @@ const EFFECTS: [Cause; 12] = [
     Cause::NotExamined,
 ];
 
-/// The conflict as the node that sees most of it reports it.
+/// The most complete report of a conflict: the one with the most responding nodes.
 pub fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
     let conflicts = cluster.survey.facts.iter().filter_map(|facts| facts.conflict.as_ref());
     conflicts.max_by_key(|conflict| conflict.answering())
@@ -124,7 +124,7 @@ fn choice(cluster: &Cluster<'_>, conflict: &Conflict, kept: &Side) -> Option<Fin
         title: format!("Choice: keep the data of {}.", kept.names()),
         evidence: format!("Its state: {}.", kept.summary()),
         advice: words::sentences([Some(start), promotion, rest]),
-        command: cluster.command_at(&format!("resolve --keep {}", words::quoted(&keep)), &urls),
+        command: cluster.command_at(&format!("resolve --keep {}", words::shell_quote(&keep)), &urls),
     })
 }
 
@@ -154,11 +154,11 @@ fn restored_alone(cluster: &Cluster<'_>, facts: &Facts) -> Option<Finding> {
 
 /// Clusters that know nothing of each other, but are among the endpoints of one client.
 fn mixed_endpoints(cluster: &Cluster<'_>) -> Option<Finding> {
-    if cluster.strangers.is_empty() {
+    if cluster.foreign_nodes.is_empty() {
         return None;
     }
     let mut clusters: BTreeMap<&String, Vec<String>> = BTreeMap::new();
-    for facts in cluster.nodes.iter().chain(&cluster.strangers) {
+    for facts in cluster.nodes.iter().chain(&cluster.foreign_nodes) {
         let Some(id) = &facts.cluster_id else { continue };
         let names = clusters.entry(id).or_default();
         if !names.contains(&facts.node_id) {
@@ -169,7 +169,7 @@ fn mixed_endpoints(cluster: &Cluster<'_>) -> Option<Finding> {
     Some(Finding {
         severity: Severity::Serious,
         cause: Cause::Conflict,
-        nodes: cluster.strangers.iter().map(|facts| facts.node_id.clone()).collect(),
+        nodes: cluster.foreign_nodes.iter().map(|facts| facts.node_id.clone()).collect(),
         title: "The endpoints belong to different clusters.".to_owned(),
         evidence: words::sentences(clusters.map(Some)),
         advice: "Name only the nodes of one cluster with --endpoint. If they are meant to be one cluster, list them in each other's PEERS and restart them.".to_owned(),

@@ -1,16 +1,16 @@
 //! Disks that hang, are slow, or fill up.
 
-use super::transfer::avoid_or;
+use super::transfer::transfer_advice_or;
 use super::{describe_stalls, grade, grade_stalls, is_explained};
 use crate::cluster::{Cluster, measured};
 use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
-/// A leader steps down after one second without a finished write, so twice that is no passing stall.
+/// A leader steps down after one second without a finished write, so twice that is more than a transient stall.
 const HUNG_MS: u64 = 2000;
-/// An fsync of the table may have hundreds of megabytes to write.
-const TABLE_HUNG_MS: u64 = 8000;
+/// An fsync of the database may have hundreds of megabytes to write.
+const DATABASE_HUNG_MS: u64 = 8000;
 /// The file has a few hundred bytes. A member that has waited for longer than this begins to count as silent.
 const MEMBERS_FILE_HUNG_MS: u64 = 1000;
 /// A node needs a few new files at a time: a log segment, a snapshot, the next version of a small file.
@@ -26,8 +26,8 @@ pub fn hangs(facts: &Facts) -> bool {
     facts.fsync_stalled_ms >= HUNG_MS
 }
 
-/// Whether a member that has started or moved gets no answer, because this node cannot write that down.
-pub fn holds_up_members(facts: &Facts) -> bool {
+/// Whether a member that has started or moved gets no answer, because this node cannot persist that change.
+pub fn is_members_file_stalled(facts: &Facts) -> bool {
     facts.members_file_stalled_ms >= MEMBERS_FILE_HUNG_MS
 }
 
@@ -35,11 +35,11 @@ pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let (what, ms, effect) = if hangs(facts) {
             ("An fsync", facts.fsync_stalled_ms, "")
-        } else if holds_up_members(facts) {
+        } else if is_members_file_stalled(facts) {
             let effect = ", so this node cannot answer that member";
             ("The fsync of a member's start or address", facts.members_file_stalled_ms, effect)
-        } else if facts.table_stalled_ms >= TABLE_HUNG_MS {
-            ("A write or fsync of its table", facts.table_stalled_ms, ", so new writes pile up in memory")
+        } else if facts.table_stalled_ms >= DATABASE_HUNG_MS {
+            ("A write or fsync of its database", facts.table_stalled_ms, ", so new writes pile up in memory")
         } else {
             return None;
         };
@@ -90,7 +90,7 @@ pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
         slow.iter().map(|(node, ms)| format!("{} on {node}", words::time(*ms))).collect();
 
     let advice = "Give DATA_DIR a faster disk, or one that no other program writes to.";
-    let (advice, command) = avoid_or(cluster, &nodes, advice, "status --watch");
+    let (advice, command) = transfer_advice_or(cluster, &nodes, advice, "status --watch");
     let fsync = format!("An fsync takes {}.", words::list(&times));
     Some(Finding {
         severity,
@@ -100,7 +100,7 @@ pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
             _ => format!("The disks of {} are slow.", words::list(&nodes)),
         },
         nodes,
-        evidence: words::sentences([cluster.symptoms(), Some(fsync)]),
+        evidence: words::sentences([cluster.describe_symptoms(), Some(fsync)]),
         advice,
         command,
     })
@@ -200,13 +200,13 @@ pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-/// A node repairs its table without any help, so nothing else would tell that its disk has damaged data.
+/// A node repairs its database automatically, so nothing else would reveal that its disk has corrupted data.
 pub fn repaired(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| Finding {
         severity: Severity::Warning,
         cause: Cause::DamagedDisk,
         nodes: vec![facts.node_id.clone()],
-        title: format!("{} has repaired a damaged table.", facts.node_id),
+        title: format!("{} has repaired a corrupt database.", facts.node_id),
         evidence: "Its data directory has the file state.redb.damaged.".to_owned(),
         advice: format!("{}.", bellwether_base::advice::AFTER_REPAIR),
         command: "dmesg --level=err,warn".to_owned(),

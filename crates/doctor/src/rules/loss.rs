@@ -9,7 +9,7 @@ use crate::words;
 
 /// Late pings on one link, of 30 in each direction. 15% loss makes about 15 of them late.
 const LATE_PINGS: [f64; 2] = [4.0, 9.0];
-/// A sound network retransmits less than one segment in a thousand.
+/// A healthy network retransmits less than one segment in a thousand.
 const RETRANSMITTED_SHARE: f64 = 0.005;
 
 /// The late pings that a busy CPU does not explain. A ping waits for the CPU in each direction.
@@ -42,7 +42,7 @@ fn common_end<'a>(links: &[Link<'a>]) -> Option<&'a Member> {
     links.first().filter(|_| links.len() > 1)?.iter().copied().find(is_common)
 }
 
-/// The nodes to blame, and the words for the place.
+/// The nodes to blame, and a phrase that says where packets are lost.
 fn locate(links: &[Link<'_>]) -> (Vec<String>, String) {
     match (common_end(links), links) {
         (Some(end), _) => (vec![end.node_id.clone()], format!("to and from {}", end.node_id)),
@@ -57,7 +57,7 @@ pub fn packets(cluster: &Cluster<'_>) -> Option<Finding> {
     let late = lossy.iter().map(|link| late_pings(cluster, *link)).max()?;
     let share = cluster.nodes.iter().filter_map(|facts| facts.retransmitted_share).fold(0.0, f64::max);
 
-    // Links reach the threshold at different times, so those halfway there count for the place, too.
+    // Links reach the threshold at different times, so those halfway there also help to locate the loss.
     let is_suspect = |link: &Link<'_>| late_pings(cluster, *link) as f64 >= LATE_PINGS[0] / 2.0;
     let suspects: Vec<Link<'_>> = all_links(cluster).into_iter().filter(is_suspect).collect();
     let (nodes, place) = locate(&suspects);
@@ -70,7 +70,7 @@ pub fn packets(cluster: &Cluster<'_>) -> Option<Finding> {
         cause: Cause::PacketLoss,
         nodes,
         title: format!("The network loses packets {place}."),
-        evidence: words::sentences([cluster.symptoms(), Some(measured)]),
+        evidence: words::sentences([cluster.describe_symptoms(), Some(measured)]),
         advice: "From another member's machine, measure the loss. Look for a faulty link, a full queue or a rate limit."
             .to_owned(),
         command: ping(common_end(&suspects).unwrap_or(lossy[0][1]), "-c 100 -i 0.2"),
@@ -85,10 +85,10 @@ pub fn large_packets(cluster: &Cluster<'_>) -> Option<Finding> {
     let mut links: Vec<Link<'_>> = links.filter(is_proven).collect();
 
     // Without a probe, only a leader notices the loss, and it cannot tell on which side it happens.
-    let is_witness = |end: &&Member| cluster.facts_of(end).is_some_and(|facts| facts.loses_large_packets);
+    let reports_loss = |end: &&Member| cluster.facts_of(end).is_some_and(|facts| facts.loses_large_packets);
     let is_probed = !links.is_empty();
     if !is_probed {
-        links = all_links(cluster).into_iter().filter(|link| link.iter().any(is_witness)).collect();
+        links = all_links(cluster).into_iter().filter(|link| link.iter().any(reports_loss)).collect();
     }
     let target = common_end(&links).unwrap_or(links.first()?[1]);
     let (nodes, place) = if is_probed { locate(&links) } else { locate(&[]) };

@@ -1,4 +1,4 @@
-//! Neglect that does no harm yet: certificates, settings, versions and backups.
+//! Overdue maintenance that does no harm yet: certificates, settings, versions and backups.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,14 +35,14 @@ pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
             advice: format!(
                 "Replace it and its key on the machine of {node}, which reloads them without a restart."
             ),
-            command: format!("openssl x509 -noout -subject -enddate -in {}", words::quoted(file)),
+            command: format!("openssl x509 -noout -subject -enddate -in {}", words::shell_quote(file)),
         })
     };
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
 fn severity_of(certificate: &Certificate) -> Option<Severity> {
-    // An older node does not tell the lifetime.
+    // An older node does not report the lifetime.
     match Renewal::of(certificate.expires_in_seconds, certificate.lifetime_seconds.unwrap_or(i64::MAX)) {
         Renewal::NotDue => None,
         Renewal::Due => Some(Severity::Warning),
@@ -67,7 +67,7 @@ pub fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<
         if node.as_ref().is_some_and(|node| super::is_explained(findings, node, &[Cause::Certificate])) {
             return None;
         }
-        let address = words::quoted(url.rsplit('/').next().unwrap_or_default());
+        let address = words::shell_quote(url.rsplit('/').next().unwrap_or_default());
         Some(Finding {
             severity: Severity::Serious,
             cause: Cause::Certificate,
@@ -184,7 +184,7 @@ pub fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
-/// A cluster without any backup gets the same time as one that made a backup at its start.
+/// A cluster without any backup is treated as if it had made one when it booted.
 pub fn backup(cluster: &Cluster<'_>) -> Option<Finding> {
     let uptime =
         cluster.nodes.iter().filter(|facts| facts.keys > 0).map(|facts| facts.uptime_seconds).max()?;

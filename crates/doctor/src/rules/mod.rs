@@ -49,7 +49,7 @@ pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(maintenance::expired_at_endpoints(cluster, &findings));
     findings.extend(network::cut(cluster, &findings));
     findings.extend(network::slow(cluster, &findings));
-    findings.extend(clock::wrong(cluster));
+    findings.extend(clock::skew(cluster));
     findings.extend(maintenance::settings(cluster));
     findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(stateful_set::api_fails(cluster));
@@ -78,7 +78,7 @@ fn grade(value: f64, [warning, serious]: [f64; 2]) -> Option<Severity> {
     levels.into_iter().find(|(from, _)| value >= *from).map(|(_, severity)| severity)
 }
 
-/// The severity of a node's stalls. A single one is chance, and those of some minutes ago only explain the past.
+/// The severity of a node's stalls. A single stall may be noise, and stalls that ended minutes ago are only a note.
 fn grade_stalls(stalls: Option<Episodes>) -> Option<Severity> {
     /// A stall of this length makes a leader step down.
     const SERIOUS_MS: f64 = 1000.0;

@@ -9,7 +9,7 @@ use crate::words;
 /// The longest round trip between two data centres is about 300 ms, so more than that is congestion or loss.
 const LINK_MS: [f64; 2] = [350.0, 500.0];
 /// The facts of two nodes may be this far apart, because a node that was silent is asked again after the others.
-const SURVEY_MS: u64 = 8000;
+const SURVEY_SPREAD_MS: u64 = 8000;
 
 pub type Link<'a> = [&'a Member; 2];
 
@@ -18,9 +18,9 @@ pub fn host_of(member: &Member) -> &str {
     authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// A command that measures the way to the member.
+/// A command that measures the network path to the member.
 pub fn ping(member: &Member, flags: &str) -> String {
-    format!("ping {flags} {}", words::quoted(host_of(member)))
+    format!("ping {flags} {}", words::shell_quote(host_of(member)))
 }
 
 /// Each pair of members that could answer each other.
@@ -36,13 +36,13 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let causes = [Cause::SlowDisk, Cause::CpuStarved, Cause::Restarts, Cause::PacketLoss];
     let is_known = |end: &&Member| {
         let has_expired = |facts: &Facts| facts.certificates.iter().any(|it| it.expires_in_seconds < 0);
-        let is_intermittent = is_explained(findings, &end.node_id, &causes) && cluster.works(end);
+        let is_intermittent = is_explained(findings, &end.node_id, &causes) && cluster.is_working(end);
         is_intermittent
-            || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::holds_up_members(facts))
+            || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::is_members_file_stalled(facts))
     };
     let mut links = all_links(cluster);
     links
-        .retain(|link @ [a, b]| (cluster.misses(a, b) || cluster.misses(b, a)) && !link.iter().any(is_known));
+        .retain(|link @ [a, b]| (cluster.cannot_reach(a, b) || cluster.cannot_reach(b, a)) && !link.iter().any(is_known));
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
     let mut cuts = Vec::new();
@@ -68,8 +68,8 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     cuts
 }
 
-/// If each link from `member` to `others` has an end with this trait, returns the names of those ends.
-fn ends_with(member: &Member, others: &[&Member], has_it: impl Fn(&Member) -> bool) -> Option<String> {
+/// If each link from `member` to `others` has an end that satisfies the predicate, returns the names of those ends.
+fn matching_ends(member: &Member, others: &[&Member], has_it: impl Fn(&Member) -> bool) -> Option<String> {
     if has_it(member) {
         return Some(member.node_id.clone());
     }
@@ -89,11 +89,11 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
 
     // A node answers nobody while it is down or registers, and one slow member prolongs that. The severity stays,
     // because a real cut looks the same.
-    let just_back = ends_with(member, others, |end| {
-        cluster.facts_of(end).and_then(|facts| facts.back_for_ms).is_some_and(|ms| ms < SURVEY_MS)
+    let just_restarted = matching_ends(member, others, |end| {
+        cluster.facts_of(end).and_then(|facts| facts.back_for_ms).is_some_and(|ms| ms < SURVEY_SPREAD_MS)
     });
-    let unexamined = ends_with(member, others, |end| cluster.facts_of(end).is_none());
-    let look =
+    let unexamined = matching_ends(member, others, |end| cluster.facts_of(end).is_none());
+    let check_network =
         format!("the machine of {node}, check the route, the firewall and the MTU to {}.", other.peer_url);
 
     let (cause, title, evidence, advice, command) = match refused.and_then(|seen| seen.refusal) {
@@ -122,10 +122,10 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
                 .to_owned(),
             cluster.command("member list"),
         ),
-        _ if just_back.is_some() => (
+        _ if just_restarted.is_some() => (
             Cause::CutLink,
             format!("{node} has no contact with {names} yet."),
-            just_back.map(|ends| {
+            just_restarted.map(|ends| {
                 format!("Either the recent restart of {ends} is the reason, or the link is cut.")
             }),
             "Ask again in ten seconds.".to_owned(),
@@ -136,14 +136,14 @@ fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], sever
             format!("{node} has no contact with {names}."),
             unexamined
                 .map(|ends| format!("No facts came from {ends}, so a stop or a start may be the reason.")),
-            format!("Ask again in ten seconds. If this remains: on {look}"),
+            format!("Ask again in ten seconds. If this remains: on {check_network}"),
             ping(other, "-c 5"),
         ),
         _ => (
             Cause::CutLink,
             format!("{node} is cut off from {names}."),
             Some("These nodes are running, but messages between them get no answer.".to_owned()),
-            format!("On {look}"),
+            format!("On {check_network}"),
             ping(other, "-c 5"),
         ),
     };
@@ -193,7 +193,7 @@ pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
         cause: Cause::SlowLink,
         nodes: if is_at_leader { vec![from.clone()] } else { followers },
         title: format!("The network from {from} to {to} is slow."),
-        evidence: words::sentences([cluster.symptoms()].into_iter().chain(slow.iter().map(describe))),
+        evidence: words::sentences([cluster.describe_symptoms()].into_iter().chain(slow.iter().map(describe))),
         advice: format!(
             "Unless the members are that far apart, check for congestion and loss from the machine of {from}."
         ),

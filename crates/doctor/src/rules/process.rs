@@ -1,6 +1,6 @@
 //! Processes that are short of CPU time or of memory.
 
-use super::transfer::avoid_or;
+use super::transfer::transfer_advice_or;
 use super::{describe_stalls, grade, grade_stalls};
 use crate::cluster::Cluster;
 use crate::facts::Facts;
@@ -68,13 +68,13 @@ pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
         };
         let (title, (advice, command)) = match severity {
             Severity::Note => {
-                (format!("{node} was paused in the last minutes."), avoid_or(cluster, &[], advice, "status"))
+                (format!("{node} was paused in the last minutes."), transfer_advice_or(cluster, &[], advice, "status"))
             }
             _ => {
-                (format!("{node} is short of CPU time."), avoid_or(cluster, &nodes, advice, "status --watch"))
+                (format!("{node} is short of CPU time."), transfer_advice_or(cluster, &nodes, advice, "status --watch"))
             }
         };
-        let evidence = words::sentences([cluster.symptoms(), throttled, pauses, waits]);
+        let evidence = words::sentences([cluster.describe_symptoms(), throttled, pauses, waits]);
         Some(Finding { severity, cause: Cause::CpuStarved, nodes, title, evidence, advice, command })
     };
     cluster.nodes.iter().filter_map(finding).collect()

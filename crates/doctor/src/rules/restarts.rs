@@ -1,4 +1,4 @@
-//! Processes and leaders that do not last. Nodes keep both on disk, because a crash loop clears their memory.
+//! Crash loops and frequent elections. Nodes record both on disk, because a crash loop clears their memory.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ const CRASHES: usize = 3;
 const LOOP_SECONDS: u64 = 60;
 
 pub fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
-    // A member that is down at this moment cannot report, but the others have seen its starts.
+    // A member that is down at this moment cannot report, but the others have seen it boot.
     let seen =
         |member: &Member| cluster.views_of(member).map(|seen| seen.restarts as usize).max().unwrap_or(0);
     let count = |member: &Member| match cluster.facts_of(member) {

@@ -9,7 +9,7 @@ use crate::words;
 const DELETE_FOR_UPDATE: &str =
     "If an update is meant to repair it, delete that pod, which then gets the update first.";
 
-/// The advice and the command for a quorum that a scale-down has cost.
+/// The advice and the command for a quorum loss that a scale-down has caused.
 pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
     let mut sets = cluster.nodes.iter().filter_map(|facts| facts.stateful_set.as_ref());
     let (set, command) = sets.find_map(|set| Some((set, set.scale_up_command()?)))?;

@@ -1,7 +1,7 @@
 //! The symptoms that clients see: a failed probe, failed requests and slow ones.
 //!
 //! A symptom is a finding whether or not a rule knows its cause, so a fault that nobody has foreseen cannot end in
-//! *No findings*. It also tells how bad a known cause is. For example, an fsync of 100 ms is only a warning, but
+//! *No findings*. It also shows how severe a known cause is. For example, an fsync of 100 ms is only a warning, but
 //! it becomes serious if requests time out meanwhile.
 
 use super::client_path;
@@ -16,9 +16,9 @@ const SLOW_MS: f64 = 500.0;
 const ROUND_TRIPS: f64 = 4.0;
 /// A leader commits within milliseconds, and clients give up after five seconds.
 const COMMIT_LAG_MS: f64 = 3000.0;
-/// Failures that are spread over so many seconds are more than one failover.
-const LASTING_SECONDS: u64 = 3;
-/// Fewer failed or slow requests may be chance.
+/// Failures that are spread over this many seconds are more than one failover.
+const SUSTAINED_SECONDS: u64 = 3;
+/// Fewer failed or slow requests may be noise.
 const MIN_REQUESTS: u64 = 3;
 /// A request that has waited for a leader ends within this time after the election.
 const FAILOVER_SECONDS: u64 = 2;
@@ -26,11 +26,11 @@ const FAILOVER_SECONDS: u64 = 2;
 const UNKNOWN_CAUSE: &str =
     "No rule knows the cause. Read the nodes' logs, and look for large requests or too many.";
 const IS_OVER: &str = "It is over. The nodes' logs of that time have the details.";
-const WAS_LEADERLESS: &str = "It is over: it ended when the present leader took office. The web console's events and the \
+const WAS_LEADERLESS: &str = "It is over: it ended when the current leader was elected. The web console's events and the \
     nodes' logs show why there was none.";
 
 /// The causes of failed and slow requests, among those that may be a mere warning.
-const DELAYS: [Cause; 7] = [
+const DELAY_CAUSES: [Cause; 7] = [
     Cause::HeavyClient,
     Cause::CpuStarved,
     Cause::PacketLoss,
@@ -42,13 +42,13 @@ const DELAYS: [Cause; 7] = [
 
 /// Adds the symptoms, and makes their possible causes as severe as they are, so that a cause stays in front.
 pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
-    // These say themselves that writes fail.
+    // These findings already say that writes fail.
     if findings.iter().any(|finding| matches!(finding.cause, Cause::NoQuorum | Cause::Alarm)) {
         return;
     }
     let has_cause = findings.iter().any(|finding| match finding.severity {
         Severity::Serious => true,
-        Severity::Warning => DELAYS.contains(&finding.cause),
+        Severity::Warning => DELAY_CAUSES.contains(&finding.cause),
         Severity::Note => false,
     });
     // One finding about failed requests is enough. If the cause is known, naming nodes would blame its victims.
@@ -60,7 +60,7 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 
     for mut symptom in symptoms.into_iter().flatten() {
         let causes =
-            findings.iter_mut().filter(|it| DELAYS.contains(&it.cause) && it.severity > Severity::Note);
+            findings.iter_mut().filter(|it| DELAY_CAUSES.contains(&it.cause) && it.severity > Severity::Note);
         causes.for_each(|cause| cause.severity = cause.severity.max(symptom.severity));
         if has_cause {
             symptom.advice = "Begin with the findings above, which are the likely cause.".to_owned();
@@ -88,7 +88,7 @@ fn writes_fail(cluster: &Cluster<'_>) -> Option<Finding> {
     let leader = cluster.leader?;
     let evidence = match cluster.probed_commit().and_then(|attempt| attempt.error.as_ref()) {
         Some(error) => format!("A test commit on {} failed: {error}.", leader.node_id),
-        None if leader.commit_lag_ms as f64 >= COMMIT_LAG_MS + ROUND_TRIPS * cluster.farthest_ms() => {
+        None if leader.commit_lag_ms as f64 >= COMMIT_LAG_MS + ROUND_TRIPS * cluster.max_rtt_ms() => {
             let age = words::time(leader.commit_lag_ms as f64);
             format!("{} has not committed an entry that it appended {age} ago.", leader.node_id)
         }
@@ -117,8 +117,8 @@ fn reads_fail(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
     Some(finding(cluster, Severity::Serious, Cause::RequestsFail, "Linearizable reads fail.", evidence))
 }
 
-/// The episodes of all nodes as one.
-fn joined(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Episodes>) -> Option<Episodes> {
+/// Merges the episodes of all nodes.
+fn merge_episodes(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Episodes>) -> Option<Episodes> {
     cluster.nodes.iter().filter_map(|facts| of(facts)).reduce(|a, b| Episodes {
         count: a.count.saturating_add(b.count),
         recent: a.recent.saturating_add(b.recent),
@@ -139,7 +139,7 @@ fn ended_with_election(cluster: &Cluster<'_>, of: impl Fn(&Facts) -> Option<Epis
 }
 
 /// Replaces the advice of a warning about episodes that have ended.
-fn as_past(mut finding: Finding, episodes: Episodes, ended_with_election: bool) -> Finding {
+fn advise_if_over(mut finding: Finding, episodes: Episodes, ended_with_election: bool) -> Finding {
     if finding.severity == Severity::Warning && ended_with_election {
         WAS_LEADERLESS.clone_into(&mut finding.advice);
     } else if !episodes.is_ongoing() {
@@ -149,11 +149,11 @@ fn as_past(mut finding: Finding, episodes: Episodes, ended_with_election: bool) 
 }
 
 fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
-    let failures = joined(cluster, |facts| facts.failures)?;
+    let failures = merge_episodes(cluster, |facts| facts.failures)?;
     // A client that waits five seconds for each timeout has few failures, but no success either.
     let is_total = cluster.nodes.iter().all(|facts| facts.writes.is_none()) && failures.recent_seconds > 1;
     let is_over = ended_with_election(cluster, |facts| facts.failures);
-    let (severity, title) = match failures.recent_seconds >= LASTING_SECONDS || is_total {
+    let (severity, title) = match failures.recent_seconds >= SUSTAINED_SECONDS || is_total {
         true if failures.is_ongoing() && !is_over => (Severity::Serious, "Requests fail."),
         _ if failures.recent > 0 => (Severity::Warning, "Requests have failed."),
         _ => (Severity::Note, "Requests failed in the last minutes."),
@@ -168,18 +168,18 @@ fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
     let count = format!("{} failed in five minutes.", words::count(failures.count, "request"));
     let finding =
         finding(cluster, severity, Cause::RequestsFail, title, words::sentences([Some(count), last]));
-    Some(as_past(finding, failures, is_over))
+    Some(advise_if_over(finding, failures, is_over))
 }
 
 fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
-    let limit_ms = SLOW_MS + ROUND_TRIPS * cluster.farthest_ms();
+    let limit_ms = SLOW_MS + ROUND_TRIPS * cluster.max_rtt_ms();
     let (writes, reads) = (cluster.slowest(|facts| facts.writes), cluster.slowest(|facts| facts.reads));
     let probed = cluster.probed_commit().filter(|attempt| attempt.error.is_none() && attempt.ms >= limit_ms);
     // Versions without `failures` report only their timeouts.
     let timeouts = cluster.timeouts().filter(|_| cluster.nodes.iter().all(|facts| facts.failures.is_none()));
     let is_usual = writes.into_iter().chain(reads).any(|ms| ms >= limit_ms) || timeouts.is_some();
 
-    let outliers = joined(cluster, |facts| facts.slow_requests);
+    let outliers = merge_episodes(cluster, |facts| facts.slow_requests);
     let outliers = outliers.filter(|it| it.count >= MIN_REQUESTS && it.worst_ms >= limit_ms + SLOW_MS);
     let (severity, title) = match outliers {
         _ if is_usual || probed.is_some() => (Severity::Warning, "Requests are slow."),
@@ -196,11 +196,11 @@ fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
         let (worst, ago) = (words::time(worst_ms), words::span(ago_seconds));
         format!("{count} requests in five minutes took between 1 s and {worst}, most recently {ago} ago.")
     });
-    let evidence = words::sentences([cluster.symptoms(), reads, probed, outliers]);
+    let evidence = words::sentences([cluster.describe_symptoms(), reads, probed, outliers]);
     let finding = finding(cluster, severity, Cause::SlowRequests, title, evidence);
     Some(match only_outliers {
         Some(outliers) => {
-            as_past(finding, outliers, ended_with_election(cluster, |facts| facts.slow_requests))
+            advise_if_over(finding, outliers, ended_with_election(cluster, |facts| facts.slow_requests))
         }
         None => finding,
     })

@@ -2,7 +2,7 @@
 //!
 //! A commit needs a majority, so a fast leader does not guarantee fast writes. For example, node-1 leads with an
 //! fsync of 100 ms, node-2 is beside it, and node-3 is 150 ms away. As the leader, node-2 would wait for the same
-//! slow disk, and node-3 would add its distance, so the advice names neither.
+//! slow disk, and node-3 would add its RTT, so the advice names neither.
 
 use super::process;
 use crate::cluster::{Cluster, measured};
@@ -13,11 +13,11 @@ use crate::words;
 const GAIN: f64 = 0.7;
 
 /// The advice and the command for slow nodes: a transfer if that helps, and otherwise the given ones.
-pub fn avoid_or(cluster: &Cluster<'_>, slow: &[String], advice: &str, command: &str) -> (String, String) {
+pub fn transfer_advice_or(cluster: &Cluster<'_>, slow: &[String], advice: &str, command: &str) -> (String, String) {
     match better_leader(cluster, slow) {
         Some(other) => (
             format!("{advice} Until then, let {} lead.", other.node_id),
-            cluster.command(&format!("leader move {}", words::quoted(&other.node_id))),
+            cluster.command(&format!("leader move {}", words::shell_quote(&other.node_id))),
         ),
         None => (advice.to_owned(), cluster.command(command)),
     }
@@ -36,7 +36,7 @@ fn better_leader<'a>(cluster: &Cluster<'a>, slow: &[String]) -> Option<&'a Membe
 
     let has_time =
         |member: &&Member| cluster.facts_of(member).is_some_and(|it| process::starvation(it).is_none());
-    let candidates = cluster.members.iter().filter(|member| member.voter && cluster.works(member));
+    let candidates = cluster.members.iter().filter(|member| member.voter && cluster.is_working(member));
     let candidates = candidates.filter(|member| !slow.contains(&member.node_id)).filter(has_time);
     // The clients are probably near the present leader.
     let write_ms = |member: &'a Member| Some((member, member.round_trip_ms? + commit_ms(cluster, member)?));
@@ -53,7 +53,7 @@ fn commit_ms(cluster: &Cluster<'_>, leader: &Member) -> Option<f64> {
     let ack_ms = |member: &Member| {
         Some(cluster.link(leader, member)?.round_trip_ms? + fsync_ms(member)? + cpu_ms(member)?)
     };
-    let mut acks: Vec<f64> = followers.filter(|member| cluster.works(member)).filter_map(ack_ms).collect();
+    let mut acks: Vec<f64> = followers.filter(|member| cluster.is_working(member)).filter_map(ack_ms).collect();
     acks.sort_by(f64::total_cmp);
 
     // The leader is part of the majority.

@@ -1,4 +1,4 @@
-//! Values in the form in which Go's flags have them.
+//! Parses values as Go's `flag` package does.
 
 /// Parses `true`, `1`, `f` and the like.
 pub fn boolean(text: &str) -> Option<bool> {

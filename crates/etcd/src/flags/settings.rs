@@ -19,18 +19,18 @@ const DATA_DIR: &str = "bellwether";
 const DEFAULT_QUOTA_BYTES: &str = "2147483648";
 const EXISTING: &str = "existing";
 /// etcd's default for `--initial-cluster`, which many files repeat. It stands for this member alone.
-const ALONE: &str = "default=http://localhost:2380";
+const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 /// etcd 3.7 does not know these flags any more, and only warns of their variables.
 const DROPPED: [&str; 2] = ["discovery", "proxy"];
 
 /// Adds the settings for these flags. Returns a line about each flag that has no effect, for the log.
 pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<String> {
-    let mut remarks = Vec::new();
+    let mut warnings = Vec::new();
     for (form, why) in &written.problems {
         settings.refuse(form, why);
     }
     if !written.unknown.is_empty() {
-        remarks.push(format!("etcd has no such flags: {}", written.unknown.join(", ")));
+        warnings.push(format!("etcd has no such flags: {}", written.unknown.join(", ")));
     }
     let own_dir = etcd_dir(written).join(DATA_DIR);
     let is_new = !has_node(&own_dir) && etcd_around(&own_dir).is_ok_and(|etcd| etcd.is_none());
@@ -44,8 +44,8 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
         let (value, form) = (given.value.as_str(), given.form.as_str());
         match flag.effect {
             Effect::Sets(..) if flag.name.starts_with("peer-") && !members_use_tls => {
-                let remark = || format!("{form} has no effect: the URL for members begins with http://");
-                remarks.extend((value != flag.default).then(remark));
+                let warning = || format!("{form} has no effect: the URL for members begins with http://");
+                warnings.extend((value != flag.default).then(warning));
             }
             // For etcd, this means its default.
             Effect::Sets(..) if flag.name == "snapshot-count" && value == "0" => {}
@@ -54,7 +54,7 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
                     Ok(value) => {
                         // etcd starts with any number.
                         let nearest = nearest_allowed(setting, &value);
-                        remarks.extend(nearest.map(|nearest| {
+                        warnings.extend(nearest.map(|nearest| {
                             format!("{form} is beyond the limit of Bellwether: using {nearest}")
                         }));
                         settings.set(setting, nearest.map_or(value, |nearest| nearest.to_string()), form);
@@ -68,10 +68,10 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
                     DROPPED.contains(&flag.name) && !form.starts_with("--") && !members(written).is_empty();
                 match is_new && !is_leftover {
                     true => settings.refuse(form, why),
-                    false => remarks.push(format!("{form} has no effect: the members are known")),
+                    false => warnings.push(format!("{form} has no effect: the members are known")),
                 }
             }
-            Effect::Ignored(why) => remarks.push(format!("{form} has no effect: {why}")),
+            Effect::Ignored(why) => warnings.push(format!("{form} has no effect: {why}")),
             Effect::Refused(why) => settings.refuse(form, why),
             Effect::Works(_) => {}
         }
@@ -80,7 +80,7 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
     set_members(written, settings);
     set_addresses(written, settings);
     set_limits(written, settings);
-    remarks
+    warnings
 }
 
 /// The first URL of a list.
@@ -91,7 +91,7 @@ fn first(urls: &str) -> &str {
 /// The members of `--initial-cluster`, each with one URL.
 fn members(written: &Written) -> Vec<(&str, &str)> {
     let mut members: Vec<(&str, &str)> = Vec::new();
-    let list = Some(written.text("initial-cluster")).filter(|list| *list != ALONE).unwrap_or_default();
+    let list = Some(written.text("initial-cluster")).filter(|list| *list != DEFAULT_INITIAL_CLUSTER).unwrap_or_default();
     let pairs = list.split(',').filter_map(|pair| pair.trim().split_once('='));
     for (name, url) in pairs {
         if members.iter().all(|(known, _)| *known != name) {
@@ -117,7 +117,7 @@ fn etcd_dir(written: &Written) -> PathBuf {
     }
 }
 
-/// Refuses flags with which a node without data would hide other data, or found the wrong cluster.
+/// Refuses flags with which a node without data would hide other data, or bootstrap the wrong cluster.
 fn check_new(written: &Written, settings: &mut WrittenSettings) {
     let (name, members, dir) = (written.text("name"), members(written), etcd_dir(written));
     if !members.is_empty() && members.iter().all(|(member, _)| *member != name) {
@@ -135,7 +135,7 @@ fn check_new(written: &Written, settings: &mut WrittenSettings) {
         let mut files = Path::new(&given.value).read_dir().into_iter().flatten().flatten();
         if files.any(|file| file.path().extension().is_some_and(|end| end == "wal")) {
             let why =
-                format!("it has a log of etcd, but {} has no table: put etcd's files back", dir.display());
+                format!("it has a log of etcd, but {} has no database: put etcd's files back", dir.display());
             settings.refuse(&given.form, why);
         }
     }
@@ -162,19 +162,19 @@ fn set_members(written: &Written, settings: &mut WrittenSettings) {
             .refuse(&written.form("initial-cluster-state"), format!("{state:?} is not one of new, existing"));
     }
     let (setting, other) = if is_joining { ("join", "peers") } else { ("peers", "join") };
-    // The last comma keeps JOIN from being empty: a node without data then waits, and founds no cluster.
+    // The last comma keeps JOIN from being empty: a node without data then waits, instead of bootstrapping a cluster.
     settings.set(setting, others.join(",") + ",", &form);
     settings.set(other, "", &form);
 }
 
 /// In Go, and so in etcd, `0.0.0.0` listens on IPv6, too. Here that is `[::]`.
-pub(super) fn with_both_families(urls: &str) -> String {
+pub(super) fn dual_stack(urls: &str) -> String {
     urls.replace("://0.0.0.0:", "://[::]:")
 }
 
 fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
     let (urls, form) =
-        (with_both_families(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
+        (dual_stack(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
     match first(&urls).parse::<ListenUrl>().map(|url| url.address) {
         Ok(ListenAddress::Tcp(address)) => {
             settings.set("listen", address.ip().to_string(), &form);
@@ -186,9 +186,9 @@ fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
     settings.set("listen-peer-urls", urls.split_once(',').map_or("", |(_, more)| more), &form);
     let form = written.form("listen-client-urls");
     let urls = ["listen-client-urls", "listen-client-http-urls"].map(|name| written.text(name));
-    settings.set("listen-client-urls", with_both_families(&urls.join(",")), &form);
+    settings.set("listen-client-urls", dual_stack(&urls.join(",")), &form);
     if written.get("advertise-client-urls").is_none() {
-        // A list of members with `localhost` would lead clients of other machines astray.
+        // A list of members with `localhost` would misdirect clients on other machines.
         if written.get("listen-client-urls").is_some() && !written.is_file {
             settings.refuse("--advertise-client-urls", format!("{form} needs this flag, too"));
         }
@@ -256,9 +256,9 @@ mod tests {
         let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
         let written = Written::read(&flags, std::iter::empty(), |_| Ok(Vec::new()));
         let mut settings = WrittenSettings::default();
-        let remarks = translate(&written, &mut settings);
+        let warnings = translate(&written, &mut settings);
         let resolved = settings.resolve().map(|(_, config)| config);
-        (resolved.map_err(|problems| problems.to_string()), remarks)
+        (resolved.map_err(|problems| problems.to_string()), warnings)
     }
 
     fn config(flags: &str) -> Config {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn without_flags_a_node_is_where_etcd_would_be() {
+    fn without_flags_a_node_uses_etcd_s_defaults() {
         let config = config("");
         assert_eq!(
             (config.name.as_str(), config.listen.as_str(), config.port),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_founds_a_cluster_with_the_others_or_joins_it() {
+    fn a_member_bootstraps_a_cluster_with_the_others_or_joins_it() {
         const FLAGS: &str = "--name b --listen-peer-urls=http://10.0.0.2:2380,http://127.0.0.1:2380 \
             --initial-advertise-peer-urls=http://10.0.0.2:2380 \
             --initial-cluster=a=http://10.0.0.1:2380,a=http://a:2380,b=http://10.0.0.2:2380,c=http://c:2380,";
@@ -296,7 +296,7 @@ mod tests {
         }
         let restarted =
             config("--name=b --initial-cluster-state=existing --listen-peer-urls=http://0.0.0.0:2380");
-        assert!(restarted.joins && restarted.peers.is_empty(), "without data, it must not found a cluster");
+        assert!(restarted.joins && restarted.peers.is_empty(), "without data, it must not bootstrap a cluster");
     }
 
     #[test]
@@ -324,21 +324,21 @@ mod tests {
 
     #[test]
     fn a_flag_without_an_effect_is_named_with_the_reason() {
-        let (resolved, remarks) = resolve(
+        let (resolved, warnings) = resolve(
             "--snapshot-count=10000 --feature-gates=InitialCorruptCheck=true --logger=zap --force-new-cluster=false \
              --max-wals=0 --peer-cert-file=a.crt",
         );
         resolved.expect("valid");
         let named =
             ["--feature-gates has no effect", "--max-wals has no effect", "--peer-cert-file has no effect"];
-        assert_eq!(remarks.len(), named.len(), "{remarks:?}");
+        assert_eq!(warnings.len(), named.len(), "{warnings:?}");
         for name in named {
-            assert!(remarks.iter().any(|remark| remark.starts_with(name)), "{name}: {remarks:?}");
+            assert!(warnings.iter().any(|warning| warning.starts_with(name)), "{name}: {warnings:?}");
         }
     }
 
     #[test]
-    fn where_etcd_warns_and_starts_so_does_a_node() {
+    fn flags_that_etcd_only_warns_about_do_not_abort_startup() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::create_dir_all(dir.path().join("member/wal")).expect("created");
         let with_data = format!("--data-dir={}", dir.path().display());
@@ -356,12 +356,12 @@ mod tests {
                     Ok(Vec::new())
                 });
             let mut settings = WrittenSettings::default();
-            let remarks = translate(&written, &mut settings);
-            assert!(remarks.len() == 1 && remarks[0].starts_with(name), "{name}: {remarks:?}");
+            let warnings = translate(&written, &mut settings);
+            assert!(warnings.len() == 1 && warnings[0].starts_with(name), "{name}: {warnings:?}");
             settings.resolve().unwrap_or_else(|problems| panic!("{name}: {problems}"));
         }
         assert_eq!(config("--max-request-bytes=33554432").max_request_bytes, 10 << 20);
-        assert!(config(&format!("--name=a --initial-cluster={ALONE}")).peers.is_empty());
+        assert!(config(&format!("--name=a --initial-cluster={DEFAULT_INITIAL_CLUSTER}")).peers.is_empty());
         config(&format!("--name=c --initial-cluster=a=http://a:1 {with_data}"));
     }
 

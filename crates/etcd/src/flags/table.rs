@@ -3,7 +3,7 @@
 //!
 //! - A flag in [`SETS`] sets a setting of Bellwether, and one in [`WORKS`] does it together with others.
 //! - A flag in [`IGNORED`] has no effect, and the log says why.
-//! - A flag in [`REFUSED`] ends the start, because a node that ignored it would do harm.
+//! - A flag in [`REFUSED`] aborts startup, because a node that ignored it would do harm.
 //!
 //! The last two count only if the value differs from etcd's default. Some flags are from etcd 3.4 to 3.6,
 //! because manifests still have them.
@@ -22,9 +22,9 @@ pub enum Effect {
     Works(&'static str),
     /// Has no effect, for this reason.
     Ignored(&'static str),
-    /// Ends the start, for this reason.
+    /// Aborts startup, for this reason.
     Refused(&'static str),
-    /// Ends the start of a node without data, for this reason. etcd, too, ignores the flag once it has data.
+    /// Aborts the startup of a node without data, for this reason. etcd, too, ignores the flag once it has data.
     RefusedWhenNew(&'static str),
 }
 
@@ -49,35 +49,35 @@ impl Flag {
 
 /// Each flag with etcd's default, its setting, and the conversion of its value.
 static SETS: &[(&str, &str, &str, Convert)] = &[
-    ("name", "default", "node-id", same),
-    ("advertise-client-urls", "http://localhost:2379", "advertise-client-urls", same),
-    ("listen-metrics-urls", "", "listen-metrics-urls", |urls| Ok(super::settings::with_both_families(urls))),
-    ("heartbeat-interval", "100", "heartbeat-ms", same),
-    ("election-timeout", "1000", "election-timeout-ms", same),
-    ("snapshot-count", "10000", "snapshot-every-entries", same),
-    ("snapshot-catchup-entries", "5000", "log-keep-entries", same),
-    ("experimental-snapshot-catch-up-entries", "5000", "log-keep-entries", same),
-    ("max-request-bytes", "1572864", "max-request-bytes", same),
-    ("max-txn-ops", "128", "max-txn-ops", same),
-    ("max-learners", "1", "max-learners", same),
+    ("name", "default", "node-id", unchanged),
+    ("advertise-client-urls", "http://localhost:2379", "advertise-client-urls", unchanged),
+    ("listen-metrics-urls", "", "listen-metrics-urls", |urls| Ok(super::settings::dual_stack(urls))),
+    ("heartbeat-interval", "100", "heartbeat-ms", unchanged),
+    ("election-timeout", "1000", "election-timeout-ms", unchanged),
+    ("snapshot-count", "10000", "snapshot-every-entries", unchanged),
+    ("snapshot-catchup-entries", "5000", "log-keep-entries", unchanged),
+    ("experimental-snapshot-catch-up-entries", "5000", "log-keep-entries", unchanged),
+    ("max-request-bytes", "1572864", "max-request-bytes", unchanged),
+    ("max-txn-ops", "128", "max-txn-ops", unchanged),
+    ("max-learners", "1", "max-learners", unchanged),
     ("watch-progress-notify-interval", "10m", "watch-progress-notify-interval-ms", milliseconds),
     ("warning-unary-request-duration", "300ms", "slow-request-ms", milliseconds),
     ("corrupt-check-time", "0s", "hash-check-interval-ms", milliseconds),
-    ("cert-file", "", "cert-file", same),
-    ("key-file", "", "key-file", same),
-    ("trusted-ca-file", "", "trusted-ca-file", same),
-    ("client-cert-auth", "false", "client-cert-auth", same),
-    ("client-crl-file", "", "client-crl-file", same),
-    ("peer-cert-file", "", "peer-cert-file", same),
-    ("peer-key-file", "", "peer-key-file", same),
-    ("peer-trusted-ca-file", "", "peer-trusted-ca-file", same),
-    ("peer-client-cert-auth", "false", "peer-client-cert-auth", same),
-    ("peer-crl-file", "", "peer-crl-file", same),
-    ("cipher-suites", "", "cipher-suites", same),
-    ("tls-min-version", "TLS1.2", "tls-min-version", same),
-    ("cors", "*", "cors-origins", same),
-    ("auth-token", "simple", "auth-token", same),
-    ("auth-token-ttl", "300", "auth-token-ttl", same),
+    ("cert-file", "", "cert-file", unchanged),
+    ("key-file", "", "key-file", unchanged),
+    ("trusted-ca-file", "", "trusted-ca-file", unchanged),
+    ("client-cert-auth", "false", "client-cert-auth", unchanged),
+    ("client-crl-file", "", "client-crl-file", unchanged),
+    ("peer-cert-file", "", "peer-cert-file", unchanged),
+    ("peer-key-file", "", "peer-key-file", unchanged),
+    ("peer-trusted-ca-file", "", "peer-trusted-ca-file", unchanged),
+    ("peer-client-cert-auth", "false", "peer-client-cert-auth", unchanged),
+    ("peer-crl-file", "", "peer-crl-file", unchanged),
+    ("cipher-suites", "", "cipher-suites", unchanged),
+    ("tls-min-version", "TLS1.2", "tls-min-version", unchanged),
+    ("cors", "*", "cors-origins", unchanged),
+    ("auth-token", "simple", "auth-token", unchanged),
+    ("auth-token-ttl", "300", "auth-token-ttl", unchanged),
     ("log-level", "info", "log-level", log_level),
     ("log-format", "json", "log-format", log_format),
 ];
@@ -275,7 +275,7 @@ static IGNORED: &[Group] = &[
 
 static REFUSED_WHEN_NEW: &[Group] = &[
     (
-        "the node would found a cluster of its own. Name the members in `--initial-cluster`",
+        "the node would bootstrap a cluster of its own. Name the members in `--initial-cluster`",
         &[("discovery", ""), ("discovery-token", ""), ("discovery-endpoints", ""), ("discovery-srv", "")],
     ),
     ("there is no proxy. Clients can connect to any node", &[("proxy", "off")]),
@@ -358,7 +358,7 @@ pub fn help() -> String {
     HELP.to_owned() + &all().map(line).collect::<String>()
 }
 
-fn same(text: &str) -> Result<String, String> {
+fn unchanged(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 

@@ -18,19 +18,19 @@ const ACTIONS: [&str; 2] = ["version", "dry-run"];
 
 /// A flag that the user has set.
 #[derive(Debug)]
-pub struct Given {
+pub struct FlagValue {
     pub value: String,
-    /// The user's own form of the flag, for messages: `--name`, `ETCD_NAME`, or `name in etcd.yaml`.
+    /// The flag as the user spelled it, for messages: `--name`, `ETCD_NAME`, or `name in etcd.yaml`.
     pub form: String,
 }
 
-/// Everything that the user has written.
+/// All flags that the user has set, from any source.
 #[derive(Debug, Default)]
 pub struct Written {
-    values: BTreeMap<&'static str, Given>,
+    values: BTreeMap<&'static str, FlagValue>,
     /// True if the flags are from a file.
     pub is_file: bool,
-    /// The user's own form of an invalid flag, and the reason.
+    /// Each invalid flag as the user spelled it, and the reason.
     pub problems: Vec<(String, String)>,
     /// Names that etcd does not know, and therefore ignores.
     pub unknown: Vec<String>,
@@ -62,7 +62,7 @@ impl Written {
         let actions = variables.into_iter().filter(|(name, _)| is_action(name));
         actions.for_each(|(name, value)| written.add_variable(name, &value));
         let mut of_file = Self::of_file(Path::new(&file), read_yaml);
-        let is_asked = |(name, given): &(&str, Given)| ACTIONS.contains(name) && given.value == "true";
+        let is_asked = |(name, given): &(&str, FlagValue)| ACTIONS.contains(name) && given.value == "true";
         of_file.values.extend(written.values.into_iter().filter(is_asked));
         // An argument that cannot be read may hide `--dry-run`.
         of_file.problems.extend(written.problems);
@@ -70,11 +70,11 @@ impl Written {
     }
 
     /// A flag that the user has set to something.
-    pub fn get(&self, name: &str) -> Option<&Given> {
+    pub fn get(&self, name: &str) -> Option<&FlagValue> {
         self.values.get(name)
     }
 
-    pub fn all(&self) -> impl Iterator<Item = (Flag, &Given)> {
+    pub fn all(&self) -> impl Iterator<Item = (Flag, &FlagValue)> {
         self.values.iter().filter_map(|(name, given)| Some((table::find(name)?, given)))
     }
 
@@ -88,7 +88,7 @@ impl Written {
         self.text(name) == "true"
     }
 
-    /// The user's own form of a flag.
+    /// The flag as the user spelled it.
     pub fn form(&self, name: &str) -> String {
         self.get(name).map_or_else(|| format!("--{name}"), |given| given.form.clone())
     }
@@ -107,7 +107,7 @@ impl Written {
             (true, Some(value)) => value.to_string(),
             (false, _) => value.to_owned(),
         };
-        self.values.insert(flag.name, Given { value, form });
+        self.values.insert(flag.name, FlagValue { value, form });
     }
 
     /// Go's flags begin with one dash or two. The value follows after `=` or as the next argument. A switch

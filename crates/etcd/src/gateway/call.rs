@@ -101,7 +101,7 @@ pub fn requests_in(method: &Method, body: &[u8]) -> Result<Body, Failure> {
     let messages = method.encode(body).map_err(|error| Failure::new(invalid(&error)))?;
     let frames =
         futures::stream::iter(messages.into_iter().map(|message| Ok::<_, Infallible>(frame(&message))));
-    Ok(match method.asks_for_ever() {
+    Ok(match method.keeps_request_stream_open() {
         true => Body::new(StreamBody::new(frames.chain(futures::stream::pending()))),
         false => Body::new(StreamBody::new(frames)),
     })
@@ -148,21 +148,21 @@ pub(super) async fn call(
         let user = remote.user.clone().filter(|_| remote.certificate.is_none());
         request.extensions_mut().insert(Arc::new(Remote { user, ..Remote::new(remote.address) }));
     }
-    let Ok(answer) = services.oneshot(request).await;
-    if let Some(status) = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok)
+    let Ok(response) = services.oneshot(request).await;
+    if let Some(status) = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok)
     {
         return Err(Failure::new(status));
     }
-    if answer.extensions().get::<IsTransfer>().is_some() {
-        let mut long = reply(StatusCode::OK, long_range::to_json(converter, method, answer.into_body()));
+    if response.extensions().get::<IsTransfer>().is_some() {
+        let mut long = reply(StatusCode::OK, long_range::to_json(converter, method, response.into_body()));
         long.extensions_mut().insert(IsTransfer);
         return Ok(long);
     }
 
-    let mut answers = Box::pin(messages_of(answer.into_body()));
-    if method.answers_with_a_stream() {
+    let mut responses = Box::pin(messages_of(response.into_body()));
+    if method.is_server_streaming() {
         let lines = async_stream::stream! {
-            while let Some(message) = answers.next().await {
+            while let Some(message) = responses.next().await {
                 let json = match message {
                     Ok(message) => converter.to_json(&method, message).await.ok_or_else(invalid_reply),
                     Err(status) => Err(Failure::new(status)),
@@ -175,7 +175,7 @@ pub(super) async fn call(
         bellwether_api::unbuffered(stream.headers_mut());
         return Ok(stream);
     }
-    let message = match answers.next().await {
+    let message = match responses.next().await {
         Some(message) => message.map_err(Failure::new)?,
         None => return Err(Failure::new(Status::internal("the service sent an empty reply"))),
     };
@@ -215,7 +215,7 @@ fn frame(message: &[u8]) -> Frame<Bytes> {
     Frame::data(framed.freeze())
 }
 
-/// The messages of an answer, followed by its error if it ends with one.
+/// The messages of a response, followed by its error if it ends with one.
 fn messages_of(body: Body) -> impl Stream<Item = Result<Bytes, Status>> {
     async_stream::try_stream! {
         let mut body = body;

@@ -45,13 +45,13 @@ impl Method {
         format!("/{}/{}", self.descriptor.parent_service().full_name(), self.descriptor.name())
     }
 
-    pub fn answers_with_a_stream(&self) -> bool {
+    pub fn is_server_streaming(&self) -> bool {
         self.descriptor.is_server_streaming()
     }
 
     /// Whether the call lasts as long as the client listens, as a watch does. Other streams end when their
     /// requests have been answered.
-    pub fn asks_for_ever(&self) -> bool {
+    pub fn keeps_request_stream_open(&self) -> bool {
         self.descriptor.is_client_streaming() && self.descriptor.name() == "Watch"
     }
 
@@ -81,7 +81,7 @@ impl Method {
         Ok(message.encode_to_vec().into())
     }
 
-    /// Converts an encoded answer to JSON, with etcd's field names and without fields that are not set.
+    /// Converts an encoded response to JSON, with etcd's field names and without fields that are not set.
     fn decode(&self, encoded: &[u8]) -> Option<String> {
         let message = DynamicMessage::decode(self.descriptor.output(), encoded).ok()?;
         let mut json = serde_json::Serializer::new(Vec::new());
@@ -91,29 +91,30 @@ impl Method {
     }
 }
 
-/// Converts answers to JSON. A message with 100,000 keys takes a fifth of a second and cannot be cut into steps, so
-/// long answers leave the serving thread. They are converted one at a time, which bounds their CPU and memory.
+/// Converts responses to JSON. A message with 100,000 keys takes a fifth of a second and cannot be cut into steps, so
+/// long responses are converted off the serving thread. They are converted one at a time, which bounds their CPU and
+/// memory.
 #[derive(Clone)]
 pub struct Converter {
     workers: Workers,
-    turn: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
 }
 
 impl Converter {
     pub fn new(workers: Workers) -> Self {
-        Self { workers, turn: Arc::new(Semaphore::new(1)) }
+        Self { workers, permit: Arc::new(Semaphore::new(1)) }
     }
 
-    /// `None` if the answer is not a message of this method.
-    pub async fn to_json(&self, method: &Arc<Method>, answer: Bytes) -> Option<String> {
-        if answer.len() <= LONG_BYTES {
-            return method.decode(&answer);
+    /// `None` if the response is not a message of this method.
+    pub async fn to_json(&self, method: &Arc<Method>, response: Bytes) -> Option<String> {
+        if response.len() <= LONG_BYTES {
+            return method.decode(&response);
         }
-        let (method, turn) = (method.clone(), self.turn.clone().acquire_owned().await.ok()?);
-        // The worker holds the turn, because it goes on when the client hangs up.
+        let (method, permit) = (method.clone(), self.permit.clone().acquire_owned().await.ok()?);
+        // The worker holds the permit, because it keeps running after the client hangs up.
         let convert = move || {
-            let _turn = turn;
-            method.decode(&answer)
+            let _permit = permit;
+            method.decode(&response)
         };
         self.workers.run("json", convert).await.ok()?
     }

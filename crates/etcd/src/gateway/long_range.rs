@@ -1,6 +1,6 @@
 //! The JSON of a range that is sent while it is read.
 //!
-//! Each part of such a reply is a message of its own ([`crate::range`]), so each is converted alone. The texts are
+//! Each part of such a reply is a message of its own ([`crate::range`]), so each is converted alone. The strings are
 //! joined into the one object that the whole message would give:
 //!
 //! ```text
@@ -34,7 +34,8 @@ pub fn to_json(converter: Converter, method: Arc<Method>, parts: Body) -> Body {
     Body::from_stream(texts)
 }
 
-/// The share of one part's JSON in the whole. The first part has rows, and only the last has none.
+/// The fragment that one part's JSON contributes to the whole object. The first part has rows, and only the last has
+/// none.
 fn joinable(json: &str, is_first: bool) -> Option<String> {
     if is_first {
         return json.strip_suffix(ROWS_END).map(str::to_owned);

@@ -1,11 +1,11 @@
 //! The JSON gateway: etcd's services for clients such as curl, which do not speak gRPC.
 //!
-//! The table of calls maps paths to calls. A `POST` to such a path becomes a gRPC call on the same
-//! services: [`json`] turns the JSON into the call's message by the names in the descriptors, and [`call`]
-//! sends the message through the services' router. Each message of the answer becomes JSON again. Bytes are
-//! base64, 64-bit numbers are strings, and fields without a value are left out. A stream answers with one
-//! JSON object per line, each under `result`. A [`long_range`] is sent while it is read. Calls whose clients
-//! send several requests also work over a WebSocket (`server/websocket.rs`).
+//! The table of calls maps paths to calls. A `POST` to such a path becomes a gRPC call on the same services: [`json`]
+//! turns the JSON into the call's message by the names in the descriptors, and [`call`] sends the message through the
+//! services' router. Each message of the response becomes JSON again. Bytes are base64, 64-bit numbers are strings,
+//! and fields without a value are left out. A stream answers with one JSON object per line, each under `result`. A
+//! [`long_range`] is sent while it is read. Calls whose clients send several requests also work over a WebSocket
+//! (`server/websocket.rs`).
 
 mod call;
 mod document;
@@ -65,7 +65,7 @@ pub fn router(services: axum::Router, workers: Workers, max_message_bytes: usize
     router
         .route("/v3/{*rest}", unknown.clone())
         .route("/v3beta/{*rest}", unknown)
-        .route("//v3/{*rest}", any(with_one_slash))
+        .route("//v3/{*rest}", any(strip_extra_slash))
         .layer(axum::middleware::map_response(async |mut response: Response<Body>| {
             cors::allow(response.headers_mut());
             response
@@ -116,7 +116,7 @@ async fn not_found() -> Response<Body> {
 }
 
 /// Some clients put a slash of their own before etcd's paths.
-async fn with_one_slash(uri: Uri) -> Redirect {
+async fn strip_extra_slash(uri: Uri) -> Redirect {
     Redirect::temporary(&uri.to_string().replacen("//", "/", 1))
 }
 

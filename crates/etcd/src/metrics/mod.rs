@@ -31,13 +31,13 @@ impl CallTable {
 /// Adds all metrics with etcd's names.
 pub fn register(session: &Session, registry: &mut Registry) {
     let metrics = &**session.metrics();
-    registry.register_collector(Box::new(scrape::EtcdFigures(session.clone())));
+    registry.register_collector(Box::new(scrape::EtcdCollector(session.clone())));
 
     register_server(metrics, registry.sub_registry_with_prefix("etcd_server"));
     let disk = registry.sub_registry_with_prefix("etcd_disk");
     let fsync = "Duration of a synced write to the log";
     disk.register_with_unit("wal_fsync_duration", fsync, Unit::Seconds, metrics.log_fsync_seconds.clone());
-    let commit = "Duration of a flush of applied rows to the table";
+    let commit = "Duration of a flush of applied rows to the database";
     let seconds = metrics.store_flush_seconds.clone();
     disk.register_with_unit("backend_commit_duration", commit, Unit::Seconds, seconds);
     disk.register("wal_write_bytes", "Bytes written to the log", metrics.log_written_bytes.clone());

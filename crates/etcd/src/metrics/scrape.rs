@@ -14,15 +14,15 @@ use bellwether_base::types::Role;
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::Session;
 
-pub struct EtcdFigures(pub Session);
+pub struct EtcdCollector(pub Session);
 
-impl fmt::Debug for EtcdFigures {
+impl fmt::Debug for EtcdCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("EtcdFigures")
+        f.write_str("EtcdCollector")
     }
 }
 
-impl Collector for EtcdFigures {
+impl Collector for EtcdCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         self.server(&mut encoder)?;
         self.cluster(&mut encoder)?;
@@ -31,7 +31,7 @@ impl Collector for EtcdFigures {
     }
 }
 
-impl EtcdFigures {
+impl EtcdCollector {
     fn server(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let status = self.0.status();
         let learns = status.member.is_some() && !self.0.votes();
@@ -75,12 +75,12 @@ impl EtcdFigures {
             ("etcd_server_quota_backend_bytes", "The maximum size of the store in bytes", quota),
             (
                 "etcd_mvcc_db_total_size_in_bytes",
-                "Bytes of the table before compression",
+                "Bytes of the database before compression",
                 self.0.uncompressed_disk_bytes(),
             ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Bytes of keys and history in the table",
+                "Bytes of keys and history in the database",
                 stats.row_bytes,
             ),
             ("etcd_debugging_mvcc_keys_total", "Keys", stats.keys),
@@ -105,7 +105,7 @@ fn series<'a, const N: usize>(
 }
 
 fn encode_process(usage: ProcessUsage, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    metric(encoder, "process_cpu_seconds", "Processor time used", ConstCounter::new(usage.cpu_seconds))?;
+    metric(encoder, "process_cpu_seconds", "CPU time used", ConstCounter::new(usage.cpu_seconds))?;
     let help = "When the process started, since the Unix epoch";
     metric(encoder, "process_start_time_seconds", help, ConstGauge::new(usage.started_at))?;
     gauge(encoder, "process_resident_memory_bytes", "Resident memory", usage.resident_memory_bytes)?;

@@ -38,7 +38,7 @@ pub struct ElectionReply<'a> {
 
 /// The value in the body, which is JSON or bytes as in a write of a key. `None`: the body is empty.
 async fn value_in(request: &Request<'_>, body: impl RequestBody) -> Result<Option<Bytes>, ApiError> {
-    let (body, _share) = request.body(body).await?;
+    let (body, _reservation) = request.body(body).await?;
     let value = if body.is_empty() || media::has_type(request.headers, OCTETS) {
         body
     } else {
@@ -53,7 +53,7 @@ async fn value_in(request: &Request<'_>, body: impl RequestBody) -> Result<Optio
 }
 
 pub async fn campaign(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
-    let _place = request.shared.long_calls.enter()?;
+    let _permit = request.shared.long_calls.enter()?;
     let name = Name::of(request, KIND)?;
     locks::contend(request, &name, value_in(request, body).await?.unwrap_or_default()).await
 }
@@ -61,15 +61,15 @@ pub async fn campaign(request: &Request<'_>, body: impl RequestBody) -> ApiResul
 /// Renews the leader's lease. With a body, the leader also proclaims a new value.
 pub async fn proclaim(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let name = Name::of(request, KIND)?;
-    locks::keep(request, &name, value_in(request, body).await?).await
+    locks::renew_held(request, &name, value_in(request, body).await?).await
 }
 
 pub async fn resign(request: &Request<'_>) -> ApiResult {
-    locks::give_up(request, &Name::of(request, KIND)?).await
+    locks::release_held(request, &Name::of(request, KIND)?).await
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
-    let _place = request.shared.long_calls.enter()?;
+    let _permit = request.shared.long_calls.enter()?;
     let (session, queue) = (request.session, Name::of(request, KIND)?.queue);
     if let Some(token) = request.query.number(AFTER) {
         let (wait, other) =

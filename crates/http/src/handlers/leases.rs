@@ -9,7 +9,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
 use crate::request::Request;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::{LeaseState, ReadOptions};
@@ -61,9 +61,9 @@ struct Grant {
 impl Write for Grant {
     type Result = LeaseReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<LeaseReply>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<LeaseReply>> {
         let (id, granted) = writer.session().grant_lease(None, self.ttl_s, writer.options).await?;
-        let granted = Done::applied(granted, |it| it.revision)?;
+        let granted = WriteOutcome::applied(granted, |it| it.revision)?;
         Ok(granted.map(|it| LeaseReply { lease: LeaseId(id), ttl: it.ttl_s, revision: it.revision }))
     }
 }
@@ -73,11 +73,11 @@ struct Renewal(LeaseId);
 impl Write for Renewal {
     type Result = LeaseReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<LeaseReply>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<LeaseReply>> {
         let (Renewal(lease), session) = (self, writer.session());
         let ttl = session.renew_lease(lease.0, writer.options.timeout).await?;
         let revision = session.revision();
-        Ok(Done::at(revision, LeaseReply { lease, ttl, revision }))
+        Ok(WriteOutcome::at(revision, LeaseReply { lease, ttl, revision }))
     }
 }
 
@@ -86,10 +86,10 @@ struct Revocation(LeaseId);
 impl Write for Revocation {
     type Result = RevokeReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<RevokeReply>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<RevokeReply>> {
         let Revocation(lease) = self;
         let revoked = writer.session().revoke_lease(lease.0, writer.options).await?;
-        let revoked = Done::applied(revoked, |it| it.revision)?;
+        let revoked = WriteOutcome::applied(revoked, |it| it.revision)?;
         Ok(revoked.map(|it| RevokeReply { success: true, lease, revision: it.revision }))
     }
 }

@@ -1,5 +1,5 @@
-//! Who holds a lock, for people. A client describes itself in the body of its request, which becomes the value of its
-//! key. Nothing checks that description, and nothing depends on it.
+//! Describes the holder of a lock for operators. A client describes itself in the body of its request, which becomes
+//! the value of its key. Nothing checks that description, and nothing depends on it.
 
 use bytes::Bytes;
 use schemars::JsonSchema;
@@ -19,7 +19,7 @@ struct Description {
     host: Option<String>,
     pid: Option<u32>,
     label: Option<String>,
-    /// When it got the lock or began to wait, in seconds since 1970.
+    /// The time at which it acquired the lock or began to wait, in seconds since 1970.
     since: Option<u64>,
 }
 
@@ -56,6 +56,6 @@ impl Holder {
 
 /// The description in a request. Any other body is ignored, as it was before there were descriptions.
 pub async fn description_in(request: &Request<'_>, body: impl RequestBody) -> Option<Bytes> {
-    let (body, _share) = request.body(body).await.ok()?;
+    let (body, _reservation) = request.body(body).await.ok()?;
     Description::parse(&body).map(|_| body)
 }

@@ -64,7 +64,7 @@ fn contender_of(session: &Session, kv: &KeyValue) -> Option<(String, Contender)>
     let rest = kv.key.strip_prefix(PREFIX)?;
     let slash = rest.iter().rposition(|byte| *byte == b'/')?;
     let name = show_key(&rest[..slash]).0.into_owned();
-    // A place that was copied without its lease holds the lock, too, and for ever.
+    // A contender's key that was copied without its lease still holds the lock, and never expires.
     let lease = LeaseId::of_key(kv).or_else(|| std::str::from_utf8(&rest[slash + 1..]).ok()?.parse().ok())?;
     let holder = Holder::of(session, kv);
     Some((name, Contender { lease, fencing_token: kv.create_revision, value: excerpt(&kv.value), holder }))

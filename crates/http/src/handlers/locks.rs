@@ -12,7 +12,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::request::Request;
 use crate::request::params::WAIT;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_api::RequestBody;
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
@@ -39,14 +39,14 @@ pub struct LockReply {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct GivenUpReply<'a> {
+pub struct ReleaseReply<'a> {
     success: bool,
     name: &'a str,
     revision: Revision,
 }
 
 pub async fn acquire(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
-    let _place = request.shared.long_calls.enter()?;
+    let _permit = request.shared.long_calls.enter()?;
     let name = Name::of(request, KIND)?;
     contend(request, &name, description_in(request, body).await.unwrap_or_default()).await
 }
@@ -54,11 +54,11 @@ pub async fn acquire(request: &Request<'_>, body: impl RequestBody) -> ApiResult
 /// With a body, the holder also describes itself anew.
 pub async fn renew(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let name = Name::of(request, KIND)?;
-    keep(request, &name, description_in(request, body).await).await
+    renew_held(request, &name, description_in(request, body).await).await
 }
 
 pub async fn release(request: &Request<'_>) -> ApiResult {
-    give_up(request, &Name::of(request, KIND)?).await
+    release_held(request, &Name::of(request, KIND)?).await
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
@@ -81,7 +81,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 pub struct HeldReply<'a> {
     name: &'a str,
     lease: LeaseId,
-    /// The revision at which the holder's place was created. It grows from holder to holder.
+    /// The revision at which the holder's key was created. It grows from holder to holder.
     fencing_token: Revision,
     ttl: i64,
     revision: Revision,
@@ -122,8 +122,8 @@ fn lease(request: &Request<'_>) -> Result<LeaseId, ApiError> {
     request.query.lease().ok_or_else(missing)
 }
 
-/// Takes a place in a queue, and waits for its turn.
-struct Contention<'a> {
+/// Joins the queue of a lock or an election, and waits to reach its head.
+struct Acquire<'a> {
     queue: &'a [u8],
     value: Bytes,
     wait: Duration,
@@ -131,11 +131,11 @@ struct Contention<'a> {
     ttl_s: i64,
 }
 
-impl Write for Contention<'_> {
+impl Write for Acquire<'_> {
     /// `None`: another client still holds it.
     type Result = Option<Served>;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Option<Served>>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Served>>> {
         let Self { queue, value, wait, lease, ttl_s } = self;
         let contender = Contender {
             session: writer.unkeyed.clone(),
@@ -148,7 +148,7 @@ impl Write for Contention<'_> {
             ttl_s,
         };
         let served = contender.contend().await?;
-        Ok(Done::at(served.as_ref().map_or(0, |served| served.revision), served))
+        Ok(WriteOutcome::at(served.as_ref().map_or(0, |served| served.revision), served))
     }
 }
 
@@ -156,12 +156,12 @@ impl Write for Contention<'_> {
 pub async fn contend(request: &Request<'_>, name: &Name, value: Bytes) -> ApiResult {
     let query = &request.query;
     let (wait, lease, ttl_s) = (query.time(WAIT).unwrap_or_default(), query.lease(), query.ttl_s());
-    let written = request.write(Contention { queue: &name.queue, value, wait, lease, ttl_s }).await?;
+    let written = request.write(Acquire { queue: &name.queue, value, wait, lease, ttl_s }).await?;
     let served = written.result.as_ref().ok_or_else(|| ApiError::held(&name.queue))?;
     Ok(written.reply(&HeldReply::of(name, served)))
 }
 
-/// Renews the lease of the place at the head of a queue, and perhaps changes its value.
+/// Renews the lease of the contender at the head of a queue, and perhaps changes its value.
 struct Renewal<'a> {
     queue: &'a [u8],
     lease: i64,
@@ -172,58 +172,58 @@ impl Write for Renewal<'_> {
     /// `None`: the lease has ended, or another client is at the head.
     type Result = Option<Served>;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Option<Served>>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Served>>> {
         let (Self { queue, lease, value }, timeout) = (self, writer.options.timeout);
         let head = writer.unkeyed.leader_of(queue, timeout).await?.kvs.pop();
-        let Some(own) = head.filter(|head| head.lease == lease) else { return Ok(Done::at(0, None)) };
+        let Some(own) = head.filter(|head| head.lease == lease) else { return Ok(WriteOutcome::at(0, None)) };
         let ttl_s = match writer.unkeyed.renew_lease(lease, timeout).await {
-            Err(Error::Refused(Refusal::LeaseNotFound)) => return Ok(Done::at(0, None)),
+            Err(Error::Refused(Refusal::LeaseNotFound)) => return Ok(WriteOutcome::at(0, None)),
             renewed => renewed?,
         };
 
         let (fencing_token, mut revision) = (own.create_revision, writer.unkeyed.revision());
         if let Some(value) = value {
-            // With its key, a late repetition cannot replace a newer value.
+            // With the idempotency key, a delayed retry cannot replace a newer value.
             let session = writer.session();
             let (done, _) =
                 session.proclaim(own.key, fencing_token.cast_signed(), lease, value, timeout).await?;
             if !done.succeeded {
-                return Ok(Done::at(0, None));
+                return Ok(WriteOutcome::at(0, None));
             }
             revision = done.revision;
         }
-        Ok(Done::at(revision, Some(Served { lease, ttl_s, fencing_token, revision })))
+        Ok(WriteOutcome::at(revision, Some(Served { lease, ttl_s, fencing_token, revision })))
     }
 }
 
 /// Renews a lock or a leadership.
-pub async fn keep(request: &Request<'_>, name: &Name, value: Option<Bytes>) -> ApiResult {
+pub async fn renew_held(request: &Request<'_>, name: &Name, value: Option<Bytes>) -> ApiResult {
     let written = request.write(Renewal { queue: &name.queue, lease: lease(request)?.0, value }).await?;
     let served = written.result.as_ref().ok_or_else(|| ApiError::not_held(&name.queue))?;
     Ok(written.reply(&HeldReply::of(name, served)))
 }
 
-/// Deletes the place of a lease.
-struct Departure<'a> {
+/// Removes a lease's entry from the queue.
+struct Release<'a> {
     queue: &'a [u8],
     lease: i64,
 }
 
-impl Write for Departure<'_> {
+impl Write for Release<'_> {
     type Result = Deleted;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Deleted>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Deleted>> {
         let left = writer.session().leave_queue(self.queue, self.lease, writer.options).await?;
-        Done::applied(left, |it| it.revision)
+        WriteOutcome::applied(left, |it| it.revision)
     }
 }
 
-/// Releases a lock or resigns from an election. Fails if the lease has no place.
-pub async fn give_up(request: &Request<'_>, name: &Name) -> ApiResult {
-    let written = request.write(Departure { queue: &name.queue, lease: lease(request)?.0 }).await?;
+/// Releases a lock or resigns from an election. Fails if the lease is not in the queue.
+pub async fn release_held(request: &Request<'_>, name: &Name) -> ApiResult {
+    let written = request.write(Release { queue: &name.queue, lease: lease(request)?.0 }).await?;
     let Deleted { deleted, revision, .. } = written.result;
     if deleted == 0 {
         return Err(ApiError::not_found().with_hint("this lease does not hold it"));
     }
-    Ok(written.reply(&GivenUpReply { success: true, name: &name.name, revision }))
+    Ok(written.reply(&ReleaseReply { success: true, name: &name.name, revision }))
 }

@@ -1,7 +1,7 @@
 //! `GET /v1/token`: exchanges a token that is in use for a newer one.
 //!
 //! A token lives as long as it is used, but each node knows only its own requests, and forgets them when it restarts.
-//! A token that was made a moment ago is valid on all nodes. So a client that runs for long keeps its token young.
+//! A token that was made a moment ago is valid on all nodes. So a long-running client renews its token regularly.
 
 use http::{HeaderValue, header};
 use schemars::JsonSchema;

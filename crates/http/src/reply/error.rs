@@ -38,7 +38,7 @@ pub struct ApiError(Box<Fields>);
 #[derive(Debug, Default)]
 struct Fields {
     status: StatusCode,
-    facts: Facts,
+    body: ErrorBody,
     /// `Retry-After`, `Allow`, `Location`, `ETag`.
     headers: HeaderMap,
     is_by_design: bool,
@@ -47,7 +47,7 @@ struct Fields {
 /// The content of the body, in either format.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Facts {
+pub struct ErrorBody {
     error: Text,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -81,13 +81,13 @@ pub struct Problem<'a> {
     status: u16,
     detail: String,
     #[serde(flatten)]
-    facts: &'a Facts,
+    body: &'a ErrorBody,
 }
 
 impl ApiError {
     fn new(status: StatusCode, code: &'static str, error: impl Into<Text>) -> Self {
-        let facts = Facts { error: error.into(), code, ..Facts::default() };
-        Self(Box::new(Fields { status, facts, ..Fields::default() }))
+        let body = ErrorBody { error: error.into(), code, ..ErrorBody::default() };
+        Self(Box::new(Fields { status, body, ..Fields::default() }))
     }
 
     pub fn invalid(error: impl Into<Text>) -> Self {
@@ -121,7 +121,7 @@ impl ApiError {
 
     pub fn key_not_found(key: &str) -> Self {
         let mut error = Self::new(StatusCode::NOT_FOUND, "key-not-found", "Key not found");
-        error.0.facts.key = Some(key.to_owned());
+        error.0.body.key = Some(key.to_owned());
         error.by_design()
     }
 
@@ -153,8 +153,8 @@ impl ApiError {
             }
         };
         let mut api = Self::new(StatusCode::BAD_REQUEST, "invalid-json", "Invalid JSON").with_hint(hint);
-        api.0.facts.line = Some(error.line());
-        api.0.facts.column = Some(error.column());
+        api.0.body.line = Some(error.line());
+        api.0.body.column = Some(error.column());
         api
     }
 
@@ -170,7 +170,7 @@ impl ApiError {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
     }
 
-    /// A value has no place for its coding, so the reply to a read could not name it.
+    /// A value is stored without its content encoding, so the reply to a read could not name it.
     pub fn compressed() -> Self {
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "compressed", "Content-Encoding is not supported")
             .with_hint("decompress the body, or leave out this header to store the body as it is")
@@ -194,7 +194,7 @@ impl ApiError {
         };
         let mut error =
             Self::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", "Precondition failed");
-        error.0.facts.current_revision = Some(current);
+        error.0.body.current_revision = Some(current);
         if let Some(current) = current {
             error.0.headers.insert(header::ETAG, reply::etag(current));
         }
@@ -222,7 +222,7 @@ impl ApiError {
         }
     }
 
-    /// The store gave an answer that the request cannot have caused.
+    /// The store returned a result that the request cannot have caused.
     pub fn unexpected(what: &'static str) -> Self {
         Self::from(Error::Failed { why: what.to_owned() })
     }
@@ -235,13 +235,13 @@ impl ApiError {
     /// Adds the key to the refusal of a write whose condition failed.
     pub fn of_key(mut self, key: &str) -> Self {
         if self.0.status == StatusCode::PRECONDITION_FAILED {
-            self.0.facts.key = Some(key.to_owned());
+            self.0.body.key = Some(key.to_owned());
         }
         self
     }
 
     pub fn with_hint(mut self, hint: impl Into<Text>) -> Self {
-        self.0.facts.hint = Some(hint.into());
+        self.0.body.hint = Some(hint.into());
         self
     }
 
@@ -251,13 +251,13 @@ impl ApiError {
     }
 
     fn with_role(mut self, role: Role) -> Self {
-        self.0.facts.current_role = Some(role.as_str());
-        self.0.facts.leader_id = Some(NO_LEADER.into());
+        self.0.body.current_role = Some(role.as_str());
+        self.0.body.leader_id = Some(NO_LEADER.into());
         self
     }
 
     fn with_outcome(mut self, outcome: &'static str) -> Self {
-        self.0.facts.outcome = Some(outcome);
+        self.0.body.outcome = Some(outcome);
         self
     }
 
@@ -267,7 +267,7 @@ impl ApiError {
 
     /// Says how to reach the leader, if one is known.
     pub fn or_advise(self, advice: &'static str) -> Self {
-        let knows_leader = !matches!(self.0.facts.leader_id.as_deref(), None | Some(NO_LEADER));
+        let knows_leader = !matches!(self.0.body.leader_id.as_deref(), None | Some(NO_LEADER));
         if knows_leader { self.with_hint(advice).by_design() } else { self }
     }
 
@@ -279,7 +279,7 @@ impl ApiError {
 
     /// Redirects the client to the leader if the leader is known and the client `asked` for that.
     pub fn or_redirect(mut self, asked: bool, uri: &Uri) -> Self {
-        let target = self.0.facts.leader_url.as_ref().filter(|_| asked);
+        let target = self.0.body.leader_url.as_ref().filter(|_| asked);
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let location = target.and_then(|url| HeaderValue::try_from(format!("{url}{path}")).ok());
         if let Some(location) = location {
@@ -295,7 +295,7 @@ impl ApiError {
     }
 
     pub fn oldest_revision(&self) -> Option<Revision> {
-        self.0.facts.oldest_revision
+        self.0.body.oldest_revision
     }
 
     /// The pause before the client tries again.
@@ -308,7 +308,7 @@ impl ApiError {
         serde_json::to_string(&self.problem()).expect("a problem has string keys only")
     }
 
-    /// All that the refusal says to people.
+    /// The human-readable error and its hint.
     #[cfg(test)]
     pub fn text(&self) -> String {
         self.problem().detail
@@ -316,17 +316,17 @@ impl ApiError {
 
     #[cfg(test)]
     pub fn hint(&self) -> Option<&str> {
-        self.0.facts.hint.as_deref()
+        self.0.body.hint.as_deref()
     }
 
     /// `write` says whether the request was to change something. Only such a request has an outcome, and
     /// unless the error says otherwise, a refused change was not made. `problem` selects the format of `/v1`.
     pub fn into_response(mut self, write: bool, problem: bool) -> Response<Body> {
-        let facts = &mut self.0.facts;
-        facts.outcome = if write { facts.outcome.or(Some(NOT_APPLIED)) } else { None };
+        let body = &mut self.0.body;
+        body.outcome = if write { body.outcome.or(Some(NOT_APPLIED)) } else { None };
         let mut response = match problem {
             true => reply::json(self.0.status, &self.problem()),
-            false => reply::json(self.0.status, &self.0.facts),
+            false => reply::json(self.0.status, &self.0.body),
         };
         if problem {
             let content_type = HeaderValue::from_static("application/problem+json");
@@ -340,22 +340,22 @@ impl ApiError {
     }
 
     pub fn problem(&self) -> Problem<'_> {
-        let Fields { status, facts, .. } = &*self.0;
+        let Fields { status, body, .. } = &*self.0;
         Problem {
-            r#type: format!("urn:bellwether:{}", facts.code),
-            title: status.canonical_reason().unwrap_or(facts.code),
+            r#type: format!("urn:bellwether:{}", body.code),
+            title: status.canonical_reason().unwrap_or(body.code),
             status: status.as_u16(),
-            detail: match &facts.hint {
-                Some(hint) => format!("{}; {hint}", facts.error),
-                None => facts.error.to_string(),
+            detail: match &body.hint {
+                Some(hint) => format!("{}; {hint}", body.error),
+                None => body.error.to_string(),
             },
-            facts,
+            body,
         }
     }
 }
 
-/// The map. 503 means "ask another node, or retry later", 429 "slow down", 504 "the request took too long",
-/// 507 "free some space", and 4xx "fix the request".
+/// Maps the node's errors to statuses. 503 means "ask another node, or retry later", 429 "slow down", 504 "the
+/// request took too long", 507 "free some space", and 4xx "fix the request".
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let text = error.to_string();
@@ -367,8 +367,8 @@ impl From<Error> for ApiError {
                     None => "there is no leader now; retry in about a second, after the election",
                 };
                 if let Some(leader) = leader {
-                    api.0.facts.leader_id = Some(leader.name.as_str().to_owned().into());
-                    api.0.facts.leader_url = leader.url;
+                    api.0.body.leader_id = Some(leader.name.as_str().to_owned().into());
+                    api.0.body.leader_url = leader.url;
                 }
                 api.with_hint(hint)
             }
@@ -402,12 +402,12 @@ impl From<Error> for ApiError {
             Error::Invalid(why) => Self::invalid(why),
             Error::Compacted { oldest, .. } => {
                 let mut api = Self::new(StatusCode::GONE, "compacted", "Compacted").with_hint(text);
-                api.0.facts.oldest_revision = Some(oldest);
+                api.0.body.oldest_revision = Some(oldest);
                 api
             }
             Error::FutureRevision { current, .. } => {
                 let mut api = Self::new(StatusCode::BAD_REQUEST, "future-revision", "Future revision");
-                api.0.facts.current_revision = Some(Some(current));
+                api.0.body.current_revision = Some(Some(current));
                 api.with_hint(format!("{text}; use min_revision to wait for it"))
             }
             Error::Refused(Refusal::Alarm(kind)) => match kind {
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_that_pass_say_when() {
+    fn transient_errors_have_retry_after() {
         let after =
             |error: Error| ApiError::from(error).into_response(true, false).headers()["retry-after"].clone();
         assert_eq!(after(not_leader(false)), "1");
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_precondition_shows_what_is() {
+    async fn a_failed_precondition_shows_the_current_revision() {
         let response = ApiError::precondition_failed(Some(7)).into_response(true, false);
         assert_eq!(response.headers()[header::ETAG], "\"7\"");
         assert_eq!(body_of(response).await["currentRevision"], 7);

@@ -19,24 +19,24 @@ use bellwether_node::session::Session;
 
 pub const LAST_EVENT_ID: &str = "last-event-id";
 /// The id that makes a watch start again, whatever its `since` says.
-pub const FROM_THE_PRESENT: &str = "present";
+pub const FROM_CURRENT_STATE: &str = "present";
 
-/// A reply that sends each text as soon as there is one. The permit is kept until the client has everything,
-/// or has left.
+/// A reply that sends each chunk as soon as it is available. The permit is kept until the client has everything, or
+/// has left.
 pub fn reply(
     session: &Session,
     permit: OwnedSemaphorePermit,
-    texts: impl Stream<Item = Vec<u8>> + Send + 'static,
+    chunks: impl Stream<Item = Vec<u8>> + Send + 'static,
 ) -> Response<Body> {
     let body = async_stream::stream! {
         let _permit = permit;
-        for await text in texts {
+        for await text in chunks {
             yield Ok::<_, Infallible>(Bytes::from(text));
         }
     };
     let mut response = event_source::stream(Body::from_stream(body));
     bellwether_api::unbuffered(response.headers_mut());
-    reply::from_here(session, response)
+    reply::with_node_headers(session, response)
 }
 
 /// A refusal as the last event of a stream.

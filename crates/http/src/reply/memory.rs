@@ -32,8 +32,8 @@ pub struct Budget {
     max: usize,
 }
 
-/// A part of a budget. Dropping the share returns its bytes.
-pub struct Share {
+/// Bytes that are reserved from a budget. Dropping the reservation returns them.
+pub struct Reservation {
     budget: Budget,
     bytes: usize,
 }
@@ -43,8 +43,8 @@ impl Budget {
         Self { held: Arc::default(), max }
     }
 
-    pub fn nothing(&self) -> Share {
-        Share { budget: self.clone(), bytes: 0 }
+    pub fn empty_reservation(&self) -> Reservation {
+        Reservation { budget: self.clone(), bytes: 0 }
     }
 
     #[cfg(test)]
@@ -53,9 +53,9 @@ impl Budget {
     }
 }
 
-impl Share {
-    /// Grows the share until it covers `bytes`. The first [`SMALL_BYTES`] are free. A share that is alone may
-    /// exceed the budget, because otherwise a long reply could never be sent.
+impl Reservation {
+    /// Grows the reservation until it covers `bytes`. The first [`SMALL_BYTES`] are free. If it is the only
+    /// reservation, it may exceed the budget, because otherwise a long reply could never be sent.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
         let more = bytes.saturating_sub(SMALL_BYTES).saturating_sub(self.bytes);
         let held = self.take(more);
@@ -66,14 +66,14 @@ impl Share {
         Err(ApiError::from(Error::Overloaded { why, retry_after: RETRY_AFTER }))
     }
 
-    /// Adds `more` bytes to the share, even beyond the limit. Returns the bytes of all shares.
+    /// Adds `more` bytes to the reservation, even beyond the limit. Returns the total of all reservations.
     fn take(&mut self, more: usize) -> usize {
         self.bytes += more;
         self.budget.held.fetch_add(more, Ordering::Relaxed) + more
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.held.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -87,25 +87,25 @@ pub fn hold(budget: &Budget, response: Response<Body>, may_refuse: bool) -> Resu
     if bytes <= SMALL_BYTES {
         return Ok(response);
     }
-    let mut share = budget.nothing();
-    let granted = share.grow_to(bytes);
+    let mut reservation = budget.empty_reservation();
+    let granted = reservation.grow_to(bytes);
     if may_refuse {
         granted?;
     }
-    let share = Arc::new(share);
-    let held = move |bytes| Bytes::from_owner(Leaving { bytes, _share: share.clone() });
+    let reservation = Arc::new(reservation);
+    let held = move |bytes| Bytes::from_owner(CountedBytes { bytes, _reservation: reservation.clone() });
     let mut response = response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&held))));
     response.headers_mut().insert(header::CONTENT_LENGTH, bytes.into());
     Ok(response)
 }
 
-/// Bytes that are being sent. They keep the share until hyper or h2 has sent them.
-struct Leaving {
+/// Bytes that are being sent. They keep the reservation until hyper or h2 has sent them.
+struct CountedBytes {
     bytes: Bytes,
-    _share: Arc<Share>,
+    _reservation: Arc<Reservation>,
 }
 
-impl AsRef<[u8]> for Leaving {
+impl AsRef<[u8]> for CountedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -138,18 +138,18 @@ mod tests {
     }
 
     #[test]
-    fn a_share_grows_with_what_arrives() {
+    fn a_reservation_grows_as_bytes_arrive() {
         let budget = Budget::new(1000);
-        let mut share = budget.nothing();
-        share.grow_to(SMALL_BYTES).expect("free");
+        let mut reservation = budget.empty_reservation();
+        reservation.grow_to(SMALL_BYTES).expect("free");
         assert_eq!(budget.held(), 0);
-        share.grow_to(SMALL_BYTES + 400).expect("fits");
-        share.grow_to(SMALL_BYTES + 900).expect("fits");
+        reservation.grow_to(SMALL_BYTES + 400).expect("fits");
+        reservation.grow_to(SMALL_BYTES + 900).expect("fits");
         assert_eq!(budget.held(), 900);
-        let mut other = budget.nothing();
+        let mut other = budget.empty_reservation();
         assert!(other.grow_to(SMALL_BYTES + 101).is_err());
-        drop((share, other));
+        drop((reservation, other));
         assert_eq!(budget.held(), 0);
-        budget.nothing().grow_to(SMALL_BYTES + 1001).expect("alone");
+        budget.empty_reservation().grow_to(SMALL_BYTES + 1001).expect("alone");
     }
 }

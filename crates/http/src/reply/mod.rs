@@ -1,7 +1,7 @@
 //! Builds replies: JSON bodies and our own headers. Nothing here knows a request or a route.
 //!
-//! A refusal is an [`error`]. A long answer is a page of [`rows`] or a stream of [`events`], and [`memory`] counts the
-//! bytes that it holds.
+//! A refusal is an [`error`]. A long response is a page of [`rows`] or a stream of [`events`], and [`memory`] counts
+//! the bytes that it holds.
 
 pub mod error;
 pub mod events;
@@ -34,11 +34,11 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
     json_in(HeaderMap::new(), status, body, SMALL_REPLY_BYTES)
 }
 
-/// `size` is about the number of bytes that the body will have. `used` is explained at [`bytes_in`].
-pub fn json_in(used: HeaderMap, status: StatusCode, body: &impl Serialize, size: usize) -> Response<Body> {
+/// `size` is about the number of bytes that the body will have. `recycled` is explained at [`bytes_in`].
+pub fn json_in(recycled: HeaderMap, status: StatusCode, body: &impl Serialize, size: usize) -> Response<Body> {
     let mut text = Vec::with_capacity(size);
     write_json(&mut text, body);
-    bytes_in(used, status, JSON, text.into())
+    bytes_in(recycled, status, JSON, text.into())
 }
 
 /// A reply whose JSON has already been written.
@@ -55,16 +55,16 @@ pub fn bytes(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Resp
     bytes_in(HeaderMap::new(), status, content_type, body)
 }
 
-/// `used` is a map that is no longer needed, such as the request's headers. The reply reuses its memory,
+/// `recycled` is a map that is no longer needed, such as the request's headers. The reply reuses its memory,
 /// because a new map is too large for an allocator's fast path. hyper in turn reuses the reply's map for the
 /// connection's next request.
 pub fn bytes_in(
-    used: HeaderMap,
+    recycled: HeaderMap,
     status: StatusCode,
     content_type: HeaderValue,
     body: Bytes,
 ) -> Response<Body> {
-    let mut headers = used;
+    let mut headers = recycled;
     headers.clear();
     // Our headers and the CORS headers fit without growing.
     headers.reserve(14);
@@ -117,18 +117,18 @@ pub fn date(ms: u64) -> HeaderValue {
     HeaderValue::from_bytes(date.as_bytes()).expect("a date is a valid header value")
 }
 
-/// Sets the headers of [`place`] for the node that answers. Adds a warning if this node may show an older state
-/// than before its restart.
-pub fn mark(headers: &mut HeaderMap, here: &Leadership, revision: Revision) {
-    place(headers, revision, here.term, here.leader.as_ref());
-    if !here.recovered {
+/// Sets the headers of [`set_cluster_headers`] for the node that answers. Adds a warning if this node may show an
+/// older state than before its restart.
+pub fn set_node_headers(headers: &mut HeaderMap, leadership: &Leadership, revision: Revision) {
+    set_cluster_headers(headers, revision, leadership.term, leadership.leader.as_ref());
+    if !leadership.recovered {
         headers.insert(MAY_BE_OLDER, HeaderValue::from_static("true"));
     }
 }
 
 /// Sets the `X-Bellwether-*` headers. `revision` must not be older than what the reply shows: a client that
 /// passes the revision on as `min_revision` must never go back in time.
-pub fn place(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Option<&MemberName>) {
+pub fn set_cluster_headers(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Option<&MemberName>) {
     headers.insert(REVISION, passing(revision.into()));
     headers.insert(TERM, term.into());
     if let Some(leader) = leader.and_then(|name| HeaderValue::from_str(name.as_str()).ok()) {
@@ -137,19 +137,19 @@ pub fn place(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Op
 }
 
 /// Adds the headers that say which node answered, and in which state.
-pub fn from_here(session: &Session, mut response: Response<Body>) -> Response<Body> {
-    mark(response.headers_mut(), &session.leadership(), session.revision());
+pub fn with_node_headers(session: &Session, mut response: Response<Body>) -> Response<Body> {
+    set_node_headers(response.headers_mut(), &session.leadership(), session.revision());
     response
 }
 
-/// A success in JSON, with the headers of [`from_here`].
+/// A success in JSON, with the headers of [`with_node_headers`].
 pub fn ok(session: &Session, body: &impl Serialize) -> Response<Body> {
-    from_here(session, json(StatusCode::OK, body))
+    with_node_headers(session, json(StatusCode::OK, body))
 }
 
 /// Makes caches ask this node before they use the reply to a read again. Without the header, a proxy may choose a
 /// lifetime by itself (RFC 9111, section 4.2.2), and answer a linearizable read with an old value.
-pub fn keep_fresh(method: &Method, response: &mut Response<Body>) {
+pub fn require_revalidation(method: &Method, response: &mut Response<Body>) {
     if matches!(*method, Method::GET | Method::HEAD) {
         response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
     }

@@ -1,8 +1,8 @@
 //! Rows of `/v1` as JSON, and pages of rows.
 //!
-//! A long answer is read from the store in steps, at one revision, and each row is written as JSON as soon as
-//! it is read. A page ends at [`Memory::page_bytes`], so that no request holds more than that. Only a few long
-//! pages grow at once, within the budget of replies. Other requests go first between two steps.
+//! A long response is read from the store in steps, at one revision, and each row is written as JSON as soon as it is
+//! read. A page ends at [`Memory::page_bytes`], so that no request holds more than that. Only a few long pages grow
+//! at once, within the budget of replies. Other requests go first between two steps.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::error::ApiError;
 use super::lease::LeaseId;
-use super::memory::{Budget, Share};
+use super::memory::{Budget, Reservation};
 use super::value::{self, ShownValue};
 use crate::reply;
 use bellwether_api::long_reads::{LongReadQueue, Turn};
@@ -91,7 +91,7 @@ pub struct Page<'a> {
     rows: Vec<u8>,
     /// The size of the keys and values.
     bytes: usize,
-    held: Share,
+    held: Reservation,
     /// Held by a long page.
     turn: Option<Turn<'a>>,
     pub left_out: bool,
@@ -99,7 +99,7 @@ pub struct Page<'a> {
 
 impl<'a> Page<'a> {
     pub fn new(memory: &Memory, replies: &Budget) -> Self {
-        let held = replies.nothing();
+        let held = replies.empty_reservation();
         Self { max_bytes: memory.page_bytes, rows: Vec::new(), bytes: 0, held, turn: None, left_out: false }
     }
 
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_say_what_they_are() {
+    fn change_rows_have_a_type() {
         let key = Bytes::from_static(b"a");
         let kv = KeyValue {
             key: key.clone(),

@@ -24,24 +24,24 @@ pub const MAX_JSON_DEPTH: usize = 128;
 const EXCERPT_CHARS: usize = 60;
 
 /// Byte-order marks: of UTF-8, and of both forms of UTF-16.
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-const LITTLE_ENDIAN_MARK: &[u8] = b"\xff\xfe";
-const BIG_ENDIAN_MARK: &[u8] = b"\xfe\xff";
-const DAMAGED_UTF16: &str =
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
+const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
+const INCOMPLETE_UTF16: &str =
     "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
 
 /// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
 /// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
 pub fn without_mark(text: Bytes) -> Bytes {
-    if text.starts_with(UTF8_MARK) {
-        return text.slice(UTF8_MARK.len()..);
+    if text.starts_with(UTF8_BOM) {
+        return text.slice(UTF8_BOM.len()..);
     }
-    let is_little_endian = text.starts_with(LITTLE_ENDIAN_MARK);
-    if !is_little_endian && !text.starts_with(BIG_ENDIAN_MARK) {
+    let is_little_endian = text.starts_with(UTF16_LE_BOM);
+    if !is_little_endian && !text.starts_with(UTF16_BE_BOM) {
         return text;
     }
     let unit = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-    let (pairs, rest) = text[LITTLE_ENDIAN_MARK.len()..].as_chunks::<2>();
+    let (pairs, rest) = text[UTF16_LE_BOM.len()..].as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     // JSON begins with an ASCII character. If this text does not, some of its bytes are missing.
     let is_whole = rest.is_empty() && units.first().is_some_and(|first| *first < 0x80);
@@ -56,8 +56,8 @@ pub fn without_mark(text: Bytes) -> Bytes {
 pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
     let raw: &RawValue = panics::parse(|| serde_json::from_slice(body))?.map_err(|error| {
         let invalid = ApiError::invalid_json(&error, body.is_empty());
-        let is_utf16 = body.starts_with(LITTLE_ENDIAN_MARK) || body.starts_with(BIG_ENDIAN_MARK);
-        if is_utf16 { invalid.with_hint(DAMAGED_UTF16) } else { invalid }
+        let is_utf16 = body.starts_with(UTF16_LE_BOM) || body.starts_with(UTF16_BE_BOM);
+        if is_utf16 { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }
     })?;
     // serde_json skips over a raw value without recursion, and therefore without a limit of its own.
     if depth(raw.get().as_bytes()) > MAX_JSON_DEPTH {
@@ -255,9 +255,9 @@ mod tests {
             assert_eq!(without_mark(sent.into()), plain);
         }
         // `curl -d @file` leaves out zero bytes, and then every second byte is missing.
-        for damaged in [&b"\xff\xfe\"Alice\""[..], b"\xff\xfe30", &little[..little.len() - 1]] {
-            let same = without_mark(damaged.to_vec().into());
-            assert_eq!(same, damaged);
+        for incomplete in [&b"\xff\xfe\"Alice\""[..], b"\xff\xfe30", &little[..little.len() - 1]] {
+            let same = without_mark(incomplete.to_vec().into());
+            assert_eq!(same, incomplete);
             let refused = parse_json(&same).expect_err("damaged");
             assert!(refused.hint().is_some_and(|hint| hint.contains("--data-binary")));
         }

@@ -8,20 +8,20 @@ use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
 
 use crate::reply::error::ApiError;
-use crate::reply::memory::{Budget, Share};
+use crate::reply::memory::{Budget, Reservation};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_BODY_BYTES;
 
-/// The time for a whole body. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a place in the limit of
+/// The time for a whole body. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
 /// concurrent requests that other clients could use.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads the body. The share counts the body's memory, and must be kept as long as the body.
+/// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
 pub async fn read(
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,
-) -> Result<(Bytes, Share), ApiError> {
+) -> Result<(Bytes, Reservation), ApiError> {
     read_within(BODY_TIMEOUT, headers, body, bodies).await
 }
 
@@ -49,7 +49,7 @@ async fn read_within(
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,
-) -> Result<(Bytes, Share), ApiError> {
+) -> Result<(Bytes, Reservation), ApiError> {
     if !headers.get_all(header::CONTENT_ENCODING).iter().all(is_plain) {
         return Err(ApiError::compressed());
     }
@@ -62,8 +62,8 @@ async fn read_within(
     collecting.await.unwrap_or_else(|_| Err(ApiError::slow_body()))
 }
 
-async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, Share), ApiError> {
-    let mut share = bodies.nothing();
+async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, Reservation), ApiError> {
+    let mut reservation = bodies.empty_reservation();
     let (mut whole, mut parts) = (Bytes::new(), BytesMut::new());
     while let Some(frame) = body.frame().await {
         let frame = frame
@@ -73,7 +73,7 @@ async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, 
         if bytes > MAX_BODY_BYTES {
             return Err(ApiError::too_large());
         }
-        share.grow_to(bytes)?;
+        reservation.grow_to(bytes)?;
         if bytes == data.len() {
             // Most bodies arrive in one piece and need no copy.
             whole = data;
@@ -83,7 +83,7 @@ async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, 
         parts.extend_from_slice(&data);
     }
     let body = if parts.is_empty() { whole } else { parts.freeze() };
-    Ok((body, share))
+    Ok((body, reservation))
 }
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
         Budget::new(Memory::FULL.body_bytes)
     }
 
-    fn refusal(read: Result<(Bytes, Share), ApiError>) -> StatusCode {
+    fn refusal(read: Result<(Bytes, Reservation), ApiError>) -> StatusCode {
         match read {
             Ok((body, _)) => panic!("{} bytes were taken", body.len()),
             Err(error) => error.status(),

@@ -1,4 +1,4 @@
-//! A key as a short word for a URL, so that a long answer can go on at any key.
+//! Encodes a key as a short cursor for a URL, so that a long response can continue at any key.
 //!
 //! Over etcd's API, a key can have any bytes, and more of them than the head of a request. A cursor is the key in
 //! base64. A long key is named by its beginning, a revision, and the number of keys with that beginning before it:
@@ -62,13 +62,13 @@ impl Request<'_> {
 
         let (mut seen, mut found) = (0, None);
         loop {
-            let goes_on = read.step(|kv| {
+            let has_more = read.step(|kv| {
                 if seen == n {
                     found = Some(kv.key);
                 }
                 seen += 1;
             });
-            if !goes_on.map_err(|error| error.at(Some(at)))? || found.is_some() {
+            if !has_more.map_err(|error| error.at(Some(at)))? || found.is_some() {
                 return Ok(found);
             }
             self.long_reads().next_step().await;

@@ -1,5 +1,5 @@
-//! `Idempotency-Key`: a client that got no answer can repeat its write with the same key. The write takes effect
-//! once, and the repetition gets the first answer.
+//! `Idempotency-Key`: a client that got no response can retry its write with the same key. The write takes effect
+//! once, and the retry gets the first response.
 
 use std::borrow::Cow;
 
@@ -39,7 +39,7 @@ fn unquoted(key: &str) -> Cow<'_, str> {
     string.map_or(Cow::Borrowed(key), Cow::Owned)
 }
 
-/// Marks the answer to an earlier request with the same key.
-pub fn mark(headers: &mut HeaderMap) {
+/// Marks a response as the replay of an earlier request with the same key.
+pub fn set_replay_header(headers: &mut HeaderMap) {
     headers.insert(REPLAY, HeaderValue::from_static("true"));
 }

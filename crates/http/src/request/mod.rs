@@ -25,7 +25,7 @@ use serde::Serialize;
 use self::params::{CONSISTENCY, FORWARD, MIN_REVISION, Param, REDIRECT, TIMEOUT};
 use self::query::Query;
 use crate::reply::error::ApiError;
-use crate::reply::memory::{Budget, Share};
+use crate::reply::memory::{Budget, Reservation};
 use crate::reply::rows::Page;
 use crate::{percent, reply};
 use bellwether_api::RequestBody;
@@ -74,9 +74,9 @@ pub struct Supports {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Idempotency {
     Refused,
-    /// The write takes effect once, and a repetition gets the first answer.
+    /// The write takes effect once, and a retry gets the first response.
     Replayed,
-    /// The key is not needed, because a repetition does no harm.
+    /// The key is not needed, because a retry does no harm.
     Harmless,
 }
 
@@ -143,8 +143,8 @@ impl<'a> Request<'a> {
             .collect()
     }
 
-    /// Reads the body. The share counts the body's memory, and must be kept as long as the body.
-    pub async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Share), ApiError> {
+    /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
+    pub async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Reservation), ApiError> {
         body::read(self.headers, body, &self.shared.bodies).await
     }
 
@@ -179,7 +179,7 @@ impl<'a> Request<'a> {
         reply::ok(self.session, body)
     }
 
-    /// Adds the way to the leader to a handler's refusal, as advice or as a redirect.
+    /// Tells a refused client how to reach the leader, with a hint or a redirect.
     pub fn refusal(&self, error: ApiError) -> ApiError {
         let Supports { is_write, forwarding, .. } = self.contract.supports;
         let error = match forwarding {

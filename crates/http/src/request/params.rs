@@ -14,7 +14,7 @@ pub struct Param {
     pub about: &'static str,
 }
 
-/// The values of a parameter.
+/// The type of a parameter, and the values that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
     Text,
@@ -35,8 +35,7 @@ pub enum Takes {
     OneOf(&'static [&'static str]),
 }
 
-/// Milliseconds that a request may wait at most for its answer. A waiting request holds memory and a place in
-/// a queue.
+/// Milliseconds that a request may wait at most for its answer. A waiting request holds memory and a slot in a queue.
 pub const MAX_TIMEOUT_MS: u64 = 60_000;
 /// Milliseconds that a request may wait at most for a change, a lock or an election. Most proxies cut longer
 /// ones, and a client can repeat the request.

@@ -22,7 +22,7 @@ pub enum TimeToLive {
     Keep,
 }
 
-/// A value that its parameter [`Takes`].
+/// A parsed value of one of the types in [`Takes`].
 #[derive(Debug, PartialEq, Eq)]
 enum Value<'a> {
     Text(Cow<'a, str>),
@@ -69,7 +69,7 @@ impl<'a> Query<'a> {
         Ok(parsed)
     }
 
-    /// Says that a valid value probably means something else than the client thinks.
+    /// Says that a valid value probably does not mean what the client intended.
     pub fn warning(&self) -> Option<&str> {
         self.warning.as_deref()
     }
@@ -292,7 +292,7 @@ mod tests {
     /// The values that the table names must be those that are accepted.
     #[test]
     fn each_parameter_takes_what_the_table_says() {
-        for param in HTTP.iter().flat_map(|surface| surface.query) {
+        for param in HTTP.iter().flat_map(|spec| spec.query) {
             let (least, most) = param.takes.bounds();
             let (good, bad) = match param.takes {
                 Takes::Text => (vec!["a".to_owned()], vec!["%ff".to_owned()]),

@@ -1,4 +1,4 @@
-//! The one way from a request to a change of the cluster: [`Request::write`].
+//! The only path by which a request changes the cluster: [`Request::write`].
 
 use axum::body::Body;
 use http::{Response, StatusCode};
@@ -19,15 +19,15 @@ pub trait Write: Send {
 
     /// Whether [`Write::submit`] passes on the condition.
     const TAKES_CONDITION: bool = false;
-    /// Whether the reply tells what was found, which is known only when the write is applied.
+    /// Whether the reply depends on the write's result, which is known only when the write is applied.
     const NEEDS_RESULT: bool = true;
 
-    fn submit(self, writer: &Writer<'_>) -> impl Future<Output = Result<Done<Self::Result>>> + Send;
+    fn submit(self, writer: &Writer<'_>) -> impl Future<Output = Result<WriteOutcome<Self::Result>>> + Send;
 }
 
 /// Everything that the request says about how its write is made.
 pub struct Writer<'a> {
-    /// For the parts of a write that every repetition must make again, such as a renewal.
+    /// For the parts of a write that every retry must repeat, such as a renewal.
     pub unkeyed: &'a Session,
     /// The session with the request's idempotency key, if it has one.
     pub keyed: Option<Session>,
@@ -42,12 +42,12 @@ impl Writer<'_> {
 }
 
 /// The result of a write, and what the headers of its reply say.
-pub struct Done<T> {
+pub struct WriteOutcome<T> {
     result: T,
-    stamp: Stamp,
+    metadata: WriteMetadata,
 }
 
-struct Stamp {
+struct WriteMetadata {
     /// The store's revision after the write, or 0 if it is not known.
     revision: Revision,
     /// The leader that took the write, if it was one entry of the log.
@@ -55,56 +55,56 @@ struct Stamp {
     is_replay: bool,
 }
 
-impl<T> Done<T> {
+impl<T> WriteOutcome<T> {
     /// For a write of several steps, or of none that makes a revision.
     pub fn at(revision: Revision, result: T) -> Self {
-        Self { result, stamp: Stamp { revision, leader: None, is_replay: false } }
+        Self { result, metadata: WriteMetadata { revision, leader: None, is_replay: false } }
     }
 
     /// For one entry of the log whose result is needed.
     pub fn applied(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Result<Self> {
-        let Done { result, stamp } = Done::acknowledged(written, revision);
-        Ok(Self { result: result.applied()?.0, stamp })
+        let WriteOutcome { result, metadata } = WriteOutcome::acknowledged(written, revision);
+        Ok(Self { result: result.applied()?.0, metadata })
     }
 
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Done<U> {
-        Done { result: change(self.result), stamp: self.stamp }
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> WriteOutcome<U> {
+        WriteOutcome { result: change(self.result), metadata: self.metadata }
     }
 }
 
-impl<T> Done<session::Written<T>> {
+impl<T> WriteOutcome<session::Written<T>> {
     /// For one entry of the log, which may not be applied yet.
     pub fn acknowledged(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Self {
         let revision = written.reply.as_ref().map_or(0, revision);
         let leader = Some((written.at.term, written.leader.clone()));
-        Self { stamp: Stamp { revision, leader, is_replay: written.replayed }, result: written }
+        Self { metadata: WriteMetadata { revision, leader, is_replay: written.replayed }, result: written }
     }
 }
 
 /// A write that was made, and is ready to be answered.
-pub struct Written<'a, T> {
+pub struct CompletedWrite<'a, T> {
     pub result: T,
     /// The acknowledgement for which it has waited.
     pub ack: Ack,
-    stamp: Stamp,
+    metadata: WriteMetadata,
     session: &'a Session,
 }
 
-impl<T> Written<'_, T> {
+impl<T> CompletedWrite<'_, T> {
     pub fn reply(&self, body: &impl Serialize) -> Response<Body> {
-        self.stamped(reply::json(StatusCode::OK, body))
+        self.with_write_headers(reply::json(StatusCode::OK, body))
     }
 
     /// Adds the headers of a write to a reply that the handler has built.
-    pub fn stamped(&self, mut response: Response<Body>) -> Response<Body> {
+    pub fn with_write_headers(&self, mut response: Response<Body>) -> Response<Body> {
         // This node may apply a forwarded write slightly later than it replies.
-        let revision = self.session.revision().max(self.stamp.revision);
-        match &self.stamp.leader {
-            Some((term, leader)) => reply::place(response.headers_mut(), revision, *term, Some(leader)),
-            None => reply::mark(response.headers_mut(), &self.session.leadership(), revision),
+        let revision = self.session.revision().max(self.metadata.revision);
+        match &self.metadata.leader {
+            Some((term, leader)) => reply::set_cluster_headers(response.headers_mut(), revision, *term, Some(leader)),
+            None => reply::set_node_headers(response.headers_mut(), &self.session.leadership(), revision),
         }
-        if self.stamp.is_replay {
-            idempotency::mark(response.headers_mut());
+        if self.metadata.is_replay {
+            idempotency::set_replay_header(response.headers_mut());
         }
         response
     }
@@ -112,13 +112,13 @@ impl<T> Written<'_, T> {
 
 impl<'a> Request<'a> {
     /// Makes a write with the condition, the idempotency key and the forwarding that this request asks for.
-    pub async fn write<W: Write>(&self, write: W) -> Result<Written<'a, W::Result>, ApiError> {
+    pub async fn write<W: Write>(&self, write: W) -> Result<CompletedWrite<'a, W::Result>, ApiError> {
         let writer = self.writer::<W>()?;
-        let Done { result, stamp } = write.submit(&writer).await.map_err(|error| match writer.condition {
+        let WriteOutcome { result, metadata } = write.submit(&writer).await.map_err(|error| match writer.condition {
             Some(_) => ApiError::from(error).of_key(&self.key().unwrap_or_default()),
             None => ApiError::from(error),
         })?;
-        Ok(Written { result, ack: writer.options.ack, stamp, session: self.session })
+        Ok(CompletedWrite { result, ack: writer.options.ack, metadata, session: self.session })
     }
 
     fn writer<W: Write>(&self) -> Result<Writer<'a>, ApiError> {
@@ -152,7 +152,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The acknowledgement for which a write waits. A reply that tells what was found must wait until the write
+/// The acknowledgement for which a write waits. A reply that depends on the write's result must wait until the write
 /// is applied.
 fn effective_ack(asked: Ack, must_be_applied: bool) -> Ack {
     if asked == Ack::Leader && must_be_applied { Ack::Quorum } else { asked }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_depends_on_the_outcome_waits_for_it() {
+    fn a_write_whose_result_is_needed_waits_for_a_quorum() {
         assert_eq!(effective_ack(Ack::Leader, true), Ack::Quorum);
         assert_eq!(effective_ack(Ack::Leader, false), Ack::Leader);
         assert_eq!(effective_ack(Ack::All, true), Ack::All);

@@ -30,7 +30,7 @@ pub struct HttpSurface {
 
 /// The prefix of every key's path.
 pub const KEY_PREFIX: &str = "/key/";
-/// The prefix of every path of the laboratory.
+/// The prefix of every path of the lab.
 pub const LAB_PREFIX: &str = "/v1/lab/";
 /// The result of looking up a method and a path of plain HTTP.
 pub enum Found {
@@ -72,19 +72,19 @@ pub fn find_http(method: &Method, path: &str) -> Found {
         Method::HEAD => &Method::GET,
         _ => method,
     };
-    let mut at_path = HTTP.iter().filter(|surface| surface.is_at(path)).peekable();
+    let mut at_path = HTTP.iter().filter(|spec| spec.is_at(path)).peekable();
     if at_path.peek().is_none() {
         return Found::Nothing;
     }
-    at_path.find(|surface| surface.method == *method).map_or(Found::OtherMethod, Found::Surface)
+    at_path.find(|spec| spec.method == *method).map_or(Found::OtherMethod, Found::Surface)
 }
 
 /// The methods of a path, for the header `Allow`.
 pub fn methods_of(path: &str) -> String {
     let mut methods = String::new();
-    for surface in HTTP.iter().filter(|surface| surface.is_at(path)) {
-        methods.push_str(surface.method.as_str());
-        methods.push_str(if surface.method == Method::GET { ", HEAD, " } else { ", " });
+    for spec in HTTP.iter().filter(|spec| spec.is_at(path)) {
+        methods.push_str(spec.method.as_str());
+        methods.push_str(if spec.method == Method::GET { ", HEAD, " } else { ", " });
     }
     methods + "OPTIONS"
 }
@@ -93,7 +93,7 @@ pub fn methods_of(path: &str) -> String {
 pub fn is_probe(path: &str) -> bool {
     use Route::{Health, Live, LiveCheck, Metrics, Ready, ReadyCheck};
     let is_probe = |route: Route| matches!(route, Live | LiveCheck | Ready | ReadyCheck | Health | Metrics);
-    HTTP.iter().any(|surface| is_probe(surface.route) && surface.is_at(path))
+    HTTP.iter().any(|spec| is_probe(spec.route) && spec.is_at(path))
 }
 
 /// Whether the path is one of those that `bellwether doctor`, `status` and `top` ask.
@@ -162,7 +162,7 @@ mod tests {
 
     fn route(method: Method, path: &str) -> Option<Route> {
         match find_http(&method, path) {
-            Found::Surface(surface) => Some(surface.route),
+            Found::Surface(spec) => Some(spec.route),
             _ => None,
         }
     }

@@ -53,7 +53,7 @@ impl Supports {
     }
 }
 
-/// A request of the laboratory. It has no limit, so that an overloaded node can be healed.
+/// A request of the lab. It has no limit, so that an overloaded node can be healed.
 const fn fault(about: &'static str) -> Terms {
     terms(Right::Root, Life::Bounded, Limit::None, about)
 }
@@ -282,7 +282,7 @@ routes! { |request, body, scrape|
     ReleaseLock: DELETE "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
         write("releases a lock"),
         KEYED.forwarding(Always),
-        json::<locks::GivenUpReply<'_>>().example("?lease=77", ""),
+        json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
         Box::pin(locks::release(request)).await;
 
     Campaign: POST "/v1/elections/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
@@ -306,7 +306,7 @@ routes! { |request, body, scrape|
     Resign: DELETE "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
         write("gives up the leadership of an election"),
         KEYED.forwarding(Always),
-        json::<locks::GivenUpReply<'_>>().example("?lease=77", ""),
+        json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
         Box::pin(elections::resign(request)).await;
 
     Token: GET "/v1/token" [],
@@ -324,7 +324,7 @@ routes! { |request, body, scrape|
     MoveLeader: POST "/v1/leader" [TO, REDIRECT, TIMEOUT],
         root("transfers the leadership to another node"),
         PLAIN.forwarding(Never),
-        json::<leader::Moved>(),
+        json::<leader::TransferReply>(),
         Box::pin(leader::post(request)).await;
 
     FinishUpgrade: POST "/v1/upgrade/finish" [REDIRECT, TIMEOUT],
@@ -342,19 +342,19 @@ routes! { |request, body, scrape|
     AddMember: POST "/v1/members" [URL, LEARNER, REPLACES, REDIRECT, TIMEOUT],
         root("adds a member"),
         PLAIN.forwarding(Always),
-        json::<members::Changed<'_>>(),
+        json::<members::MemberChangeReply<'_>>(),
         Box::pin(members::add(request)).await;
 
     UpdateMember: PUT "/v1/members/{member}" [URL, VOTER, REDIRECT, TIMEOUT],
         root("promotes a learner to a voter, or changes the URL of a member"),
         PLAIN.forwarding(Always),
-        json::<members::Changed<'_>>(),
+        json::<members::MemberChangeReply<'_>>(),
         Box::pin(members::update(request)).await;
 
     RemoveMember: DELETE "/v1/members/{member}" [REDIRECT, TIMEOUT],
         root("removes a member"),
         PLAIN.forwarding(Always),
-        json::<members::Changed<'_>>(),
+        json::<members::MemberChangeReply<'_>>(),
         Box::pin(members::remove(request)).await;
 
     Snapshot: GET "/v1/snapshot" [],
@@ -516,8 +516,8 @@ routes! { |request, body, scrape|
     Verdict: GET "/v1/diagnosis" [PROBE, ENDPOINT],
         terms(Right::Read, Life::Bounded, Limit::LongCalls, "the health of the cluster, from the facts of all members"),
         READ,
-        json::<doctor::GatheredReply>(),
-        Box::pin(doctor::gathered(request)).await;
+        json::<doctor::DiagnosisReply>(),
+        Box::pin(doctor::cluster_diagnosis(request)).await;
 
     Series: GET "/v1/series" [],
         read("the load, latencies and sizes of this node in the last hour"),
@@ -534,7 +534,7 @@ routes! { |request, body, scrape|
     Resolve: POST "/v1/resolve" [KEEP, RECOVER],
         root("ends a conflict between two histories for this node"),
         PLAIN.forwarding(Never),
-        json::<resolve::Resolved>().example("?keep=node-1", ""),
+        json::<resolve::ResolveReply>().example("?keep=node-1", ""),
         Box::pin(resolve::post(request)).await;
 
     LabElection: POST "/v1/lab/election" [],

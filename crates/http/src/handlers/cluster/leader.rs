@@ -1,4 +1,4 @@
-//! `POST /v1/leader`: hands the leadership to another node.
+//! `POST /v1/leader`: transfers the leadership to another node.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -6,13 +6,13 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::TO;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::error::Result;
 use bellwether_base::types::MemberId;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Moved {
+pub struct TransferReply {
     success: bool,
     leader_id: String,
 }
@@ -21,11 +21,11 @@ pub struct Moved {
 struct Transfer(Option<MemberId>);
 
 impl Write for Transfer {
-    type Result = Moved;
+    type Result = TransferReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Moved>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<TransferReply>> {
         let leader = writer.session().move_leader(self.0, writer.options.timeout).await?;
-        Ok(Done::at(0, Moved { success: true, leader_id: leader.to_string() }))
+        Ok(WriteOutcome::at(0, TransferReply { success: true, leader_id: leader.to_string() }))
     }
 }
 

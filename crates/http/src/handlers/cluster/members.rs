@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::{LEARNER, REPLACES, URL, VOTER};
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
 use bellwether_base::types::{LogIndex, MemberId};
@@ -76,7 +76,7 @@ pub struct List<'a> {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Changed<'a> {
+pub struct MemberChangeReply<'a> {
     success: bool,
     member_id: String,
     members: Vec<MemberReply<'a>>,
@@ -112,9 +112,9 @@ impl Write for MemberChange {
     /// The member that the change was about, and all members after it.
     type Result = (MemberId, Vec<MemberStatus>);
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Self::Result>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Self::Result>> {
         let changed = writer.session().change_members(self, writer.options.timeout).await?;
-        Ok(Done::at(0, (changed.member, changed.members)))
+        Ok(WriteOutcome::at(0, (changed.member, changed.members)))
     }
 }
 
@@ -122,7 +122,7 @@ async fn change(request: &Request<'_>, change: MemberChange) -> ApiResult {
     let written = request.write(change).await?;
     let (member, members) = &written.result;
     let members = members.iter().map(MemberReply::from).collect();
-    Ok(written.reply(&Changed { success: true, member_id: member.to_string(), members }))
+    Ok(written.reply(&MemberChangeReply { success: true, member_id: member.to_string(), members }))
 }
 
 fn url(request: &Request<'_>) -> Result<String, ApiError> {

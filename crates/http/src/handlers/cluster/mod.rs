@@ -1,4 +1,4 @@
-//! The work of operators: members, the leader, conflicts, backups, hashes and upgrades.
+//! Administration: members, the leader, conflicts, backups, hashes and upgrades.
 
 pub mod leader;
 pub mod members;

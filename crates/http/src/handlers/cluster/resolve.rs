@@ -11,7 +11,7 @@ use crate::request::params::{KEEP, RECOVER};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Resolved {
+pub struct ResolveReply {
     success: bool,
     /// True if this node now moves its data into a subdirectory, and starts again.
     sets_aside: bool,
@@ -21,5 +21,5 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
     let missing = || ApiError::invalid("the parameter keep is missing; add ?keep=node-1");
     let keep = request.query.text(KEEP).ok_or_else(missing)?;
     let sets_aside = request.session.resolve(keep, request.query.flag(RECOVER)).await?;
-    Ok(reply::json(StatusCode::OK, &Resolved { success: true, sets_aside }))
+    Ok(reply::json(StatusCode::OK, &ResolveReply { success: true, sets_aside }))
 }

@@ -23,7 +23,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     if from > 0 {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
-    let mut response = reply::from_here(session, response);
+    let mut response = reply::with_node_headers(session, response);
     let headers = response.headers_mut();
     headers.insert(reply::REVISION, revision.into());
     if is_possibly_stale {
@@ -46,7 +46,7 @@ pub async fn changes(request: &Request<'_>) -> ApiResult {
     let _entered = long_reads.enter()?;
     let page = session.backup_changes(request.query.number(SINCE), long_reads, request.timeout()).await?;
 
-    let mut response = reply::from_here(session, Response::new(Body::from(page.encode_to_vec())));
+    let mut response = reply::with_node_headers(session, Response::new(Body::from(page.encode_to_vec())));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(reply::OCTETS));
     Ok(response)
 }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_is_asked_for_by_tag_and_place() {
+    fn a_download_resumes_by_tag_and_offset() {
         let asked = |range: &'static str, tag: &'static str| {
             let headers = [(header::RANGE, range), (header::IF_RANGE, tag)];
             rest(&headers.into_iter().map(|(name, text)| (name, HeaderValue::from_static(text))).collect())

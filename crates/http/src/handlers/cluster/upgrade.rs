@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::reply::error::ApiResult;
 use crate::request::Request;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]
@@ -18,9 +18,9 @@ struct Finish;
 impl Write for Finish {
     type Result = UpgradeFinished;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<UpgradeFinished>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<UpgradeFinished>> {
         writer.session().finish_upgrade(writer.options.timeout).await?;
-        Ok(Done::at(0, UpgradeFinished { success: true }))
+        Ok(WriteOutcome::at(0, UpgradeFinished { success: true }))
     }
 }
 

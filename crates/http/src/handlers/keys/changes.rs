@@ -28,7 +28,7 @@ pub struct ChangesHead {
 }
 
 /// The changes that were read for one reply.
-struct Found<'a> {
+struct ChangesPage<'a> {
     page: Page<'a>,
     /// All changes up to this revision were read.
     next: Revision,
@@ -36,7 +36,7 @@ struct Found<'a> {
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
-    let _place = request.shared.long_calls.enter()?;
+    let _permit = request.shared.long_calls.enter()?;
     let (session, range) = (request.session, range::of(&request.query)?);
     let mut found = read(request, &range, request.query.number(SINCE).unwrap_or_default()).await?;
 
@@ -47,19 +47,19 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         let waited = watch::wait_for_change(session, range.clone(), since, wait).await?;
         found = match waited.is_stopping && waited.quiet_until > since {
             // After a refusal, the client would ask the next node for history that it may have compacted.
-            true => Found { page: request.page(), next: waited.quiet_until, more: false },
+            true => ChangesPage { page: request.page(), next: waited.quiet_until, more: false },
             false => read(request, &range, waited.quiet_until).await?,
         };
     }
 
-    let Found { page, next, more } = found;
+    let ChangesPage { page, next, more } = found;
     let head = ChangesHead { revision: session.revision(), next, more };
-    Ok(reply::from_here(session, page.reply(&head, "changes")))
+    Ok(reply::with_node_headers(session, page.reply(&head, "changes")))
 }
 
 /// If `since` is a revision that this node does not have yet, the page is empty. The client may have it from
 /// a node that is ahead, and asks again.
-async fn read<'a>(request: &Request<'a>, range: &KeyRange, since: Revision) -> Result<Found<'a>, ApiError> {
+async fn read<'a>(request: &Request<'a>, range: &KeyRange, since: Revision) -> Result<ChangesPage<'a>, ApiError> {
     let mut reader = request.session.changes(range.clone(), since, request.read_options()).await?;
     let _entered = request.long_reads().enter()?;
 
@@ -68,13 +68,13 @@ async fn read<'a>(request: &Request<'a>, range: &KeyRange, since: Revision) -> R
         let step = PageLimit { rows: STEP.rows.min(left), ..STEP };
         let some = reader.read(step).map_err(|error| error.at(Some(since)))?;
         if some.upto <= next {
-            return Ok(Found { page, next, more: false });
+            return Ok(ChangesPage { page, next, more: false });
         }
         next = some.upto;
         some.rows.iter().for_each(|row| page.write(&ChangeRow::of(&row.change), change_size(&row.change)));
         left = left.saturating_sub(some.rows.len());
         if left == 0 || page.is_full() || next - since >= MAX_REVISIONS {
-            return Ok(Found { page, next, more: true });
+            return Ok(ChangesPage { page, next, more: true });
         }
         page.next_step(request.long_reads()).await?;
     }

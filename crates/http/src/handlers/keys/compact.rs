@@ -1,4 +1,4 @@
-//! `POST /v1/compact`: forgets history up to a revision.
+//! `POST /v1/compact`: discards the history up to a revision.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::REVISION;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
 
@@ -22,8 +22,8 @@ struct Compaction(Revision);
 impl Write for Compaction {
     type Result = CompactReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<CompactReply>> {
-        let done = Done::applied(writer.session().compact(self.0, writer.options).await?, |it| it.revision)?;
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<CompactReply>> {
+        let done = WriteOutcome::applied(writer.session().compact(self.0, writer.options).await?, |it| it.revision)?;
         Ok(done.map(|_| CompactReply { success: true, compacted_revision: self.0 }))
     }
 }

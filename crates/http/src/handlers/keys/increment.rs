@@ -9,7 +9,7 @@ use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::request::Request;
 use crate::request::params::BY;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::{Increment, Incremented};
@@ -31,9 +31,9 @@ impl Write for Increment {
 
     const TAKES_CONDITION: bool = true;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Incremented>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Incremented>> {
         let written = writer.session().increment(self, writer.condition, writer.options).await?;
-        Done::applied(written, |it| it.revision)
+        WriteOutcome::applied(written, |it| it.revision)
     }
 }
 

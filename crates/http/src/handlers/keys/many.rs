@@ -7,7 +7,7 @@ use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::rows::{DEFAULT_ROWS, Row};
 use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION};
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use crate::request::{Request, range};
 use bellwether_api::limits::MAX_KEY_BYTES;
 use bellwether_base::error::Result;
@@ -16,7 +16,7 @@ use bellwether_node::session::ops::{Delete, KeyRange, RangeQuery};
 
 #[derive(Serialize, JsonSchema)]
 pub struct KeysHead {
-    /// The revision that the rows show. Pass it on as `revision` for the next page.
+    /// The revision that the rows show. Pass it as `revision` for the next page.
     revision: Revision,
     /// The number of keys in the range, including those that the page does not show.
     count: usize,
@@ -30,16 +30,16 @@ pub struct KeysHead {
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
-    let (asked, long_reads) = (&request.query, request.long_reads());
-    let (at, keys_only) = (asked.number(REVISION), asked.flag(KEYS_ONLY));
-    let excerpts = asked.flag(EXCERPTS) && !keys_only;
-    let mut range = range::of(asked)?;
+    let (params, long_reads) = (&request.query, request.long_reads());
+    let (at, keys_only) = (params.number(REVISION), params.flag(KEYS_ONLY));
+    let excerpts = params.flag(EXCERPTS) && !keys_only;
+    let mut range = range::of(params)?;
     if let Some(last) = request.cursor_in(&range).await? {
         range = range.after(&last);
     }
 
     let query =
-        RangeQuery { range, at, limit: asked.limit_or(DEFAULT_ROWS), keys_only, ..RangeQuery::default() };
+        RangeQuery { range, at, limit: params.limit_or(DEFAULT_ROWS), keys_only, ..RangeQuery::default() };
     let mut read = request.session.range(query, request.read_options()).await?;
     let _entered = long_reads.enter()?;
     let (mut page, mut last) = (request.page(), None);
@@ -69,7 +69,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
             head.cursor = Some(request.cursor_of(&last, &[revision]).await?);
         }
     }
-    Ok(reply::from_here(request.session, page.reply(&head, "keys")))
+    Ok(reply::with_node_headers(request.session, page.reply(&head, "keys")))
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -85,10 +85,10 @@ struct DeleteKeys(KeyRange);
 impl Write for DeleteKeys {
     type Result = DeleteReply;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<DeleteReply>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<DeleteReply>> {
         let delete = Delete { range: self.0, prev_kv: false };
         let done =
-            Done::applied(writer.session().delete(delete, None, writer.options).await?, |it| it.revision)?;
+            WriteOutcome::applied(writer.session().delete(delete, None, writer.options).await?, |it| it.revision)?;
         Ok(done.map(|it| DeleteReply { success: true, deleted: it.deleted, revision: it.revision }))
     }
 }

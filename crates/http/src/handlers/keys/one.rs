@@ -16,7 +16,7 @@ use crate::reply::value::{self, ShownValue};
 use crate::reply::{self, OCTETS};
 use crate::request::params::REVISION;
 use crate::request::query::TimeToLive;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use crate::request::{Request, conditions, media};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_VALUE_BYTES;
@@ -40,7 +40,7 @@ pub async fn get(request: &mut Request<'_>) -> ApiResult {
     if let Some(permit) = permit {
         permit.end(found.value.len()).await;
     }
-    reply::mark(response.headers_mut(), &here, session.revision());
+    reply::set_node_headers(response.headers_mut(), &here, session.revision());
     Ok(response)
 }
 
@@ -110,11 +110,11 @@ pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult
         ));
     }
 
-    let (body, _share) = request.body(body).await?;
+    let (body, _reservation) = request.body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let is_raw = media::has_type(request.headers, OCTETS);
     let body = if is_raw { body } else { value::without_mark(body) };
-    let sent = Sent::parse(is_raw, &body)?;
+    let sent = PutValue::parse(is_raw, &body)?;
     if let Some(permit) = permit {
         permit.end(body.len()).await;
     }
@@ -123,7 +123,7 @@ pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult
     let written = request.write(put).await?;
     let (put, lease) = &written.result;
     let (headers, warning) = (std::mem::take(request.headers), request.query.warning());
-    Ok(written.stamped(put_reply(headers, &key, &sent, lease, put, written.ack, warning)))
+    Ok(written.with_write_headers(put_reply(headers, &key, &sent, lease, put, written.ack, warning)))
 }
 
 struct PutKey<'a> {
@@ -146,7 +146,7 @@ impl Write for PutKey<'_> {
     const TAKES_CONDITION: bool = true;
     const NEEDS_RESULT: bool = false;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Self::Result>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Self::Result>> {
         let put = Put {
             key: Bytes::copy_from_slice(self.key.as_bytes()),
             value: self.value,
@@ -162,7 +162,7 @@ impl Write for PutKey<'_> {
                 (written, KeyLease { id: self.lease, ttl_s: None })
             }
         };
-        Ok(Done::acknowledged(written, |done| done.revision).map(|written| (written, lease)))
+        Ok(WriteOutcome::acknowledged(written, |done| done.revision).map(|written| (written, lease)))
     }
 }
 
@@ -182,7 +182,7 @@ async fn put_with_new_lease(
 pub async fn delete(request: &Request<'_>) -> ApiResult {
     let key = request.key()?;
     let written = request.write(DeleteKey(Bytes::copy_from_slice(key.as_bytes()))).await?;
-    Ok(written.stamped(delete_reply(&key, &written.result, written.ack)?))
+    Ok(written.with_write_headers(delete_reply(&key, &written.result, written.ack)?))
 }
 
 struct DeleteKey(Bytes);
@@ -192,20 +192,20 @@ impl Write for DeleteKey {
 
     const TAKES_CONDITION: bool = true;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<Self::Result>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Self::Result>> {
         let delete = Delete { range: KeyRange::One(self.0), prev_kv: false };
         let written = writer.session().delete(delete, writer.condition, writer.options).await?;
-        Ok(Done::acknowledged(written, |done| done.revision))
+        Ok(WriteOutcome::acknowledged(written, |done| done.revision))
     }
 }
 
 /// A value as a PUT sent it. Borrows the request's body.
-enum Sent<'a> {
+enum PutValue<'a> {
     Json(&'a RawValue),
     Raw { bytes: usize },
 }
 
-impl<'a> Sent<'a> {
+impl<'a> PutValue<'a> {
     fn parse(raw: bool, body: &'a Bytes) -> Result<Self, ApiError> {
         let sent = if raw { Self::Raw { bytes: body.len() } } else { Self::Json(value::parse_json(body)?) };
         if sent.len() > MAX_VALUE_BYTES { Err(ApiError::too_large()) } else { Ok(sent) }
@@ -252,7 +252,7 @@ pub struct WriteReply<'a> {
     lease: Option<LeaseId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<i64>,
-    /// Says that a parameter probably means something else than the client thinks.
+    /// Says that a parameter probably does not mean what the client intended.
     #[serde(skip_serializing_if = "Option::is_none")]
     warning: Option<&'a str>,
 }
@@ -280,7 +280,7 @@ impl<'a> WriteReply<'a> {
 fn put_reply(
     headers: HeaderMap,
     key: &str,
-    sent: &Sent<'_>,
+    sent: &PutValue<'_>,
     lease: &KeyLease,
     written: &Written<PutDone>,
     ack: Ack,
@@ -288,8 +288,8 @@ fn put_reply(
 ) -> Response<Body> {
     let mut body = WriteReply { warning, ..WriteReply::new(key, written, ack) };
     match sent {
-        Sent::Json(value) => body.value = Some(value),
-        Sent::Raw { bytes } => body.bytes = Some(*bytes),
+        PutValue::Json(value) => body.value = Some(value),
+        PutValue::Raw { bytes } => body.bytes = Some(*bytes),
     }
     (body.lease, body.ttl) = (lease.id, lease.ttl_s);
     // With `ack=leader`, the write is not applied yet, so its revision is unknown.

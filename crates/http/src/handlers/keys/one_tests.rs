@@ -79,7 +79,7 @@ async fn unmodified_is_304_with_its_tag() {
 
 fn put(body: &'static str, raw: bool, reply: Option<PutDone>) -> ApiResult {
     let body = Bytes::from_static(body.as_bytes());
-    let sent = Sent::parse(raw, &body)?;
+    let sent = PutValue::parse(raw, &body)?;
     // The value is stored without a copy: its bytes lie within the request's body.
     assert!(body.as_ptr_range().contains(&sent.bytes(&body).as_ptr()));
     Ok(put_reply(HeaderMap::new(), "name", &sent, &KeyLease::default(), &written(reply), Ack::Quorum, None))
@@ -109,7 +109,7 @@ async fn a_write_acknowledged_by_the_leader_alone_has_no_revision() {
 }
 
 #[tokio::test]
-async fn replacing_goes_on_counting_and_raw_is_not_echoed() {
+async fn an_overwrite_increments_the_version_and_raw_is_not_echoed() {
     let reply = PutDone { revision: 9, create_revision: 2, version: 4, previous: None };
     let body = body_of(put("not json", true, Some(reply)).expect("written")).await;
     assert_eq!(
@@ -123,7 +123,7 @@ async fn replacing_goes_on_counting_and_raw_is_not_echoed() {
 fn bad_bodies() {
     assert_eq!(put("{", false, None).expect_err("no JSON").status(), StatusCode::BAD_REQUEST);
     let large = Bytes::from(vec![b'1'; MAX_VALUE_BYTES + 1]);
-    assert_eq!(Sent::parse(true, &large).err().map(|e| e.status()), Some(StatusCode::PAYLOAD_TOO_LARGE));
+    assert_eq!(PutValue::parse(true, &large).err().map(|e| e.status()), Some(StatusCode::PAYLOAD_TOO_LARGE));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
 use crate::request::params::{ALL, PREFIX, REVISION, SINCE};
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::error::Result;
@@ -18,7 +18,7 @@ use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery
 
 #[derive(Serialize, JsonSchema)]
 pub struct RevertReply {
-    /// The revision that the old state is compared with. Pass it on in all further requests.
+    /// The revision that the old state is compared with. Pass it in all further requests.
     since: Revision,
     /// The value of `cursor` for the next part, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,7 +50,7 @@ pub struct RevertRow {
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
     let _entered = request.long_reads().enter()?;
-    let query = asked(request).await?;
+    let query = parse_query(request).await?;
     let target = query.target;
     let (part, places) =
         request.session.preview_revert(query, request.long_reads(), request.timeout()).await?;
@@ -63,9 +63,9 @@ struct Revert<'a>(RevertQuery, &'a LongReadQueue);
 impl Write for Revert<'_> {
     type Result = RevertPart;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<RevertPart>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<RevertPart>> {
         let (part, revision) = writer.session().revert(self.0, self.1, writer.options).await?;
-        Ok(Done::at(revision, part))
+        Ok(WriteOutcome::at(revision, part))
     }
 }
 
@@ -81,7 +81,7 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
     }
 
     let _entered = request.long_reads().enter()?;
-    let query = asked(request).await?;
+    let query = parse_query(request).await?;
     let target = query.target;
     let written = request.write(Revert(query, request.long_reads())).await?;
     // The part is written, so a failure to name the next one must not say that nothing has changed.
@@ -89,7 +89,7 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
     Ok(written.reply(&reply))
 }
 
-async fn asked(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
+async fn parse_query(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
     let missing =
         || ApiError::invalid("the parameter revision is missing").with_hint("GET /v1/revision finds it");
     let target = request.query.number(REVISION).ok_or_else(missing)?;

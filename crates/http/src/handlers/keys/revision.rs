@@ -36,7 +36,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
     let (earliest_revision, revision) = match at {
         At::Revision(revision) => readable(&timeline, revision).map(|()| (revision, revision))?,
-        // No clock is needed for that, so none can be wrong.
+        // "Now" is the newest revision, which does not depend on any clock.
         At::Ago(ago) if ago.is_zero() => (timeline.newest, timeline.newest),
         At::Ago(ago) => at_time(
             &timeline,

@@ -5,7 +5,7 @@ use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Ack;
 use bellwether_node::session::WriteOptions;
 
-/// Returns the id and the seconds of a new lease for `key`. `part` tells it from the request's other writes.
+/// Returns the id and the seconds of a new lease for `key`. `part` distinguishes it from the request's other writes.
 pub async fn grant(writer: &Writer<'_>, part: &str, key: &[u8], ttl_s: i64) -> Result<(i64, i64)> {
     let options = WriteOptions { ack: Ack::Quorum, ..writer.options };
     let (id, granted) = writer.session().for_part(part).grant_implicit_lease(key, ttl_s, options).await?;

@@ -18,7 +18,7 @@ use crate::reply::rows::Row;
 use crate::reply::value::{self, Encoding, ShownValue};
 use crate::request::params::MAX_ROWS;
 use crate::request::query::seconds_to_live;
-use crate::request::write::{Done, Write, Writer};
+use crate::request::write::{WriteOutcome, Write, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
@@ -34,7 +34,7 @@ use bellwether_node::session::ops::{
 /// The body of a request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked<'a> {
+struct TxnBody<'a> {
     #[serde(borrow, default)]
     r#if: Vec<Condition<'a>>,
     #[serde(borrow, default)]
@@ -50,7 +50,7 @@ struct Condition<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
     #[serde(default)]
-    is: Is,
+    is: Operator,
     exists: Option<bool>,
     revision: Option<u64>,
     create_revision: Option<u64>,
@@ -64,7 +64,7 @@ struct Condition<'a> {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-enum Is {
+enum Operator {
     #[default]
     #[serde(rename = "=")]
     Equal,
@@ -108,7 +108,7 @@ enum Step<'a> {
     GetPrefix(&'a str),
 }
 
-/// Keeps apart a missing field and `null`, which is a value like others.
+/// Distinguishes a missing field from `null`, which is a valid value.
 fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     T::deserialize(deserializer).map(Some)
 }
@@ -144,7 +144,7 @@ impl Condition<'_> {
             )));
         };
         let comparison = match (self.exists, self.is) {
-            (Some(exists), Is::Equal) => {
+            (Some(exists), Operator::Equal) => {
                 if exists {
                     Comparison::NotEqual
                 } else {
@@ -152,10 +152,10 @@ impl Condition<'_> {
                 }
             }
             (Some(_), _) => return Err(ApiError::invalid("exists has no other \"is\" than \"=\"")),
-            (None, Is::Equal) => Comparison::Equal,
-            (None, Is::NotEqual) => Comparison::NotEqual,
-            (None, Is::Less) => Comparison::Less,
-            (None, Is::Greater) => Comparison::Greater,
+            (None, Operator::Equal) => Comparison::Equal,
+            (None, Operator::NotEqual) => Comparison::NotEqual,
+            (None, Operator::Less) => Comparison::Less,
+            (None, Operator::Greater) => Comparison::Greater,
         };
         Ok(Compare { range: KeyRange::One(key_of(&self.key)?), comparison, with: with? })
     }
@@ -210,7 +210,7 @@ impl Operation<'_> {
     }
 }
 
-impl<'a> Asked<'a> {
+impl<'a> TxnBody<'a> {
     fn parse(body: &'a Bytes) -> Result<Self, ApiError> {
         let json = value::parse_json(body)?;
         panics::parse(|| serde_json::from_str(json.get()))?
@@ -363,13 +363,13 @@ struct Transaction<'a>(Txn, Ttls, &'a LongReadQueue);
 impl Write for Transaction<'_> {
     type Result = TxnDone;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<Done<TxnDone>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<TxnDone>> {
         let Transaction(mut txn, ttls, long_reads) = self;
         if only_reads(&txn) {
             // It needs no entry in the log, so any node can answer it.
             let options = ReadOptions::newest(false, writer.options.timeout);
             let done = writer.unkeyed.read_txn(txn, long_reads, options).await?;
-            return Ok(Done::at(done.revision, done));
+            return Ok(WriteOutcome::at(done.revision, done));
         }
 
         let leases = grant_leases(writer, &mut txn, ttls).await?;
@@ -383,7 +383,7 @@ impl Write for Transaction<'_> {
                 ttl::revoke(writer, &format!("revocation {id}"), id).await;
             }
         }
-        Done::applied(written?, |it| it.revision)
+        WriteOutcome::applied(written?, |it| it.revision)
     }
 }
 
@@ -406,10 +406,10 @@ async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<
 }
 
 pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
-    let (body, _share) = request.body(body).await?;
+    let (body, _reservation) = request.body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let body = value::without_mark(body);
-    let asked = Asked::parse(&body)?;
+    let asked = TxnBody::parse(&body)?;
     let txn = panics::parse(|| asked.txn())??;
     let ttls = asked.ttls()?;
     drop(permit);
@@ -425,7 +425,7 @@ pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
 /// Whether a body is a valid transaction.
 #[cfg(test)]
 pub fn check(body: &Bytes) -> Result<(), ApiError> {
-    let asked = Asked::parse(body)?;
+    let asked = TxnBody::parse(body)?;
     asked.txn().and(asked.ttls()).map(drop)
 }
 
@@ -435,7 +435,7 @@ mod tests {
 
     fn txn(body: &str) -> Result<Txn, ApiError> {
         let body = Bytes::copy_from_slice(body.as_bytes());
-        Asked::parse(&body)?.txn()
+        TxnBody::parse(&body)?.txn()
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `GET /v1/usage`: what fills the store, by the first part of the keys, like `du` for files.
+//! `GET /v1/usage`: the space that keys use, grouped by their first path segment, like `du` for files.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! `GET /v1/watch`: the changes of some keys, as server-sent events.
 //!
-//! One event has all changes of one revision, and its id is that revision. So a client that comes back with
-//! the last id that it saw misses nothing and gets nothing twice, also on another node. The events come from
-//! the same watches as those of etcd's clients (the node's `watch`), so a client that does not read costs no memory.
+//! One event has all changes of one revision, and its id is that revision. So a client that reconnects with the last
+//! id that it saw misses nothing and gets nothing twice, also on another node. The events come from the same watches
+//! as those of etcd's clients (the node's `watch`), so a client that does not read costs no memory.
 //!
 //! Example: a client has seen revision 7 when its node ends. It asks another node with `Last-Event-ID: 7`, and
 //! gets the changes from revision 8 on. If that node is at revision 5, the stream is silent until it has
@@ -49,16 +49,16 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     };
 
     let (initial, long_reads) = (request.query.flag(INITIAL), request.shared.long_reads.clone());
-    let mut watching = Watching::begin(session, range, cursor, initial, long_reads).await?;
+    let mut watch_stream = WatchStream::begin(session, range, cursor, initial, long_reads).await?;
     if !is_cursor_valid {
-        // The error is an event, because a browser does not come back after another status than 200.
-        return Ok(sse::reply(session, permit, stream::iter([sse::last(&watching.cut_off())])));
+        // The error is an event, because a browser does not reconnect after a status other than 200.
+        return Ok(sse::reply(session, permit, stream::iter([sse::last(&watch_stream.no_leader_error())])));
     }
-    if watching.present.is_none() && media::accepts(request.headers, "text/event-stream") {
+    if watch_stream.initial_keys.is_none() && media::accepts(request.headers, "text/event-stream") {
         // Without a cursor, a browser that loses the connection before the first event would miss changes.
-        watching.ready.splice(..0, sse::cursor(watching.began_after));
+        watch_stream.ready.splice(..0, sse::cursor(watch_stream.began_after));
     }
-    Ok(sse::reply(session, permit, watching.texts()))
+    Ok(sse::reply(session, permit, watch_stream.chunks()))
 }
 
 /// Refuses a client that has seen a revision which this cluster has never had. Its stream would be silent until the
@@ -83,8 +83,8 @@ async fn has_reached(request: &Request<'_>, seen: Revision) -> Result<bool, ApiE
     Err(ApiError::from(Error::Compacted { asked: seen, oldest: newest + 1 }).with_hint(hint))
 }
 
-/// The end of a wait for changes.
-pub struct Waited {
+/// The outcome of a wait for changes.
+pub struct WaitOutcome {
     /// The keys have no change up to this revision, so a compaction of the history before it does no harm.
     pub quiet_until: Revision,
     /// This node has ended the wait because it stops, so it will refuse another read.
@@ -97,7 +97,7 @@ pub async fn wait_for_change(
     range: KeyRange,
     after: Revision,
     wait: Duration,
-) -> Result<Waited, ApiError> {
+) -> Result<WaitOutcome, ApiError> {
     let timeout = session.config().request_timeout;
     let mut watches = session.watch(timeout).await?;
     watches.create(session, spec(range, Some(after)))?.map_err(refused)?;
@@ -105,9 +105,9 @@ pub async fn wait_for_change(
     // The feed may be a moment behind the store, so a progress report ends the wait.
     let mut deadline = Instant::now() + wait;
     let mut is_over = false;
-    let told = loop {
+    let event = loop {
         match tokio::time::timeout_at(deadline, watches.next()).await {
-            Ok(told) => break Some(told),
+            Ok(event) => break Some(event),
             Err(_) if is_over || watches.revision() <= after => break None,
             Err(_) => {
                 is_over = true;
@@ -117,8 +117,8 @@ pub async fn wait_for_change(
         }
     };
 
-    let is_stopping = matches!(told, Some(Err(Ended::Stopping)));
-    let quiet_until = match told {
+    let is_stopping = matches!(event, Some(Err(Ended::Stopping)));
+    let quiet_until = match event {
         Some(Ok(WatchEvent::Delivery(Delivery::Events { events, .. }))) => {
             events.into_iter().next().map(|first| change_of(first).revision() - 1)
         }
@@ -128,13 +128,13 @@ pub async fn wait_for_change(
         // The client learns the reason from the next read.
         Some(_) => None,
     };
-    Ok(Waited { quiet_until: quiet_until.map_or(after, |revision| revision.max(after)), is_stopping })
+    Ok(WaitOutcome { quiet_until: quiet_until.map_or(after, |revision| revision.max(after)), is_stopping })
 }
 
-/// The revision after which the stream begins. Browsers send the header when they come back.
+/// The revision after which the stream begins. Browsers send the header when they reconnect.
 fn cursor(since: Option<Revision>, headers: &HeaderMap) -> Result<Option<Revision>, ApiError> {
     let Some(id) = headers.get(sse::LAST_EVENT_ID) else { return Ok(since) };
-    if id == sse::FROM_THE_PRESENT {
+    if id == sse::FROM_CURRENT_STATE {
         return Ok(None);
     }
     let revision = id.to_str().ok().and_then(|id| id.parse().ok());
@@ -163,13 +163,13 @@ fn ended(session: &Session, why: Ended) -> ApiError {
 }
 
 /// One client's stream.
-struct Watching {
+struct WatchStream {
     session: Session,
     watches: Watches,
     /// The revision up to which the history is compacted.
     compacted: watch::Receiver<Revision>,
-    /// With `initial=true`: the present keys that the client has not got yet.
-    present: Option<RangeRead>,
+    /// With `initial=true`: the current keys that the client has not received yet.
+    initial_keys: Option<RangeRead>,
     /// Text that is ready to be sent.
     ready: Vec<u8>,
     /// The stream has the changes after this revision.
@@ -178,7 +178,7 @@ struct Watching {
     seen: Revision,
     /// The stream ends although nothing is wrong with the client or with the events that it got.
     has_sent_all: bool,
-    spoke_at: Instant,
+    last_sent_at: Instant,
     long_reads: Arc<LongReadQueue>,
 }
 
@@ -194,7 +194,7 @@ struct CurrentEvent {
     revision: Revision,
 }
 
-impl Watching {
+impl WatchStream {
     async fn begin(
         session: &Session,
         range: KeyRange,
@@ -204,7 +204,7 @@ impl Watching {
     ) -> Result<Self, ApiError> {
         let timeout = session.config().request_timeout;
         let mut watches = session.watch(timeout).await?;
-        let present = if initial && cursor.is_none() {
+        let initial_keys = if initial && cursor.is_none() {
             let query = RangeQuery { range: range.clone(), ..RangeQuery::default() };
             let consistency = Consistency::Local;
             let options = ReadOptions { consistency, min_revision: None, timeout, awaits_leader: false };
@@ -215,37 +215,37 @@ impl Watching {
         } else {
             None
         };
-        let after = cursor.or(present.as_ref().map(RangeRead::revision));
+        let after = cursor.or(initial_keys.as_ref().map(RangeRead::revision));
         let created = watches.create(session, spec(range, after))?.map_err(refused)?;
         // If the history is gone, the watch says so at once, and the reply can still have another status.
         let first = watches.next().now_or_never();
         let seen = after.unwrap_or(created.revision);
-        let (session, spoke_at) = (session.clone(), Instant::now());
-        let mut watching = Self {
+        let (session, last_sent_at) = (session.clone(), Instant::now());
+        let mut watch_stream = Self {
             session,
             compacted: watches.compactions(),
             watches,
-            present,
+            initial_keys,
             ready: Vec::new(),
             began_after: seen,
             seen,
             has_sent_all: false,
-            spoke_at,
+            last_sent_at,
             long_reads,
         };
         if let Some(first) = first {
-            watching.ready = watching.text_of(first)?;
+            watch_stream.ready = watch_stream.encode_event(first)?;
         }
-        Ok(watching)
+        Ok(watch_stream)
     }
 
-    /// All texts for the client. An error is the last one.
-    fn texts(self) -> impl Stream<Item = Vec<u8>> + Send {
-        stream::unfold(Some(self), |watching| async move {
-            let mut watching = watching?;
-            Some(match watching.next().await {
-                Ok(text) => (text, Some(watching)),
-                Err(error) => ([watching.last_cursor(), sse::last(&error)].concat(), None),
+    /// All chunks of the stream. An error is the last one.
+    fn chunks(self) -> impl Stream<Item = Vec<u8>> + Send {
+        stream::unfold(Some(self), |watch_stream| async move {
+            let mut watch_stream = watch_stream?;
+            Some(match watch_stream.next().await {
+                Ok(text) => (text, Some(watch_stream)),
+                Err(error) => ([watch_stream.last_cursor(), sse::last(&error)].concat(), None),
             })
         })
     }
@@ -257,13 +257,13 @@ impl Watching {
     }
 
     async fn next(&mut self) -> Result<Vec<u8>, ApiError> {
-        while let Some(read) = &mut self.present {
+        while let Some(read) = &mut self.initial_keys {
             let mut text = Vec::new();
-            let goes_on = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
-            if !goes_on.map_err(|error| error.at(None))? {
+            let has_more = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
+            if !has_more.map_err(|error| error.at(None))? {
                 let revision = read.revision();
                 sse::write_at(&mut text, revision, "current", &CurrentEvent { revision });
-                self.present = None;
+                self.initial_keys = None;
             }
             self.long_reads.next_step().await;
             if !text.is_empty() {
@@ -271,17 +271,17 @@ impl Watching {
             }
         }
         while self.ready.is_empty() {
-            let told = tokio::select! { biased;
-                () = self.session.leaderless() => return Err(self.cut_off()),
-                told = self.watches.next() => Some(told),
-                // With its old cursor, the client could not come back after a broken connection.
+            let event = tokio::select! { biased;
+                () = self.session.leaderless() => return Err(self.no_leader_error()),
+                event = self.watches.next() => Some(event),
+                // With its old cursor, the client could not resume after a broken connection.
                 Ok(()) = self.compacted.changed() => None,
-                () = tokio::time::sleep_until(self.spoke_at + HEARTBEAT) => None,
+                () = tokio::time::sleep_until(self.last_sent_at + HEARTBEAT) => None,
             };
-            self.spoke_at = Instant::now();
-            match told {
-                Some(told) => self.ready = self.text_of(told)?,
-                // This node is behind the client. The client hears that the connection is alive.
+            self.last_sent_at = Instant::now();
+            match event {
+                Some(event) => self.ready = self.encode_event(event)?,
+                // This node is behind the client. Repeating its cursor shows that the connection is alive.
                 None if self.watches.revision() < self.seen => self.ready = sse::cursor(self.seen),
                 None => self.watches.ask_progress(),
             }
@@ -289,10 +289,10 @@ impl Watching {
         Ok(std::mem::take(&mut self.ready))
     }
 
-    /// The text for a message of the node. The message may also end the stream.
-    fn text_of(&mut self, told: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
-        self.has_sent_all = matches!(told, Err(Ended::Stopping));
-        let delivery = match told.map_err(|why| ended(&self.session, why))? {
+    /// Encodes an event from the node's watches. The event may also end the stream.
+    fn encode_event(&mut self, event: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
+        self.has_sent_all = matches!(event, Err(Ended::Stopping));
+        let delivery = match event.map_err(|why| ended(&self.session, why))? {
             WatchEvent::Delivery(delivery) => delivery,
             WatchEvent::Forbidden { why, .. } => return Err(why.into()),
         };
@@ -310,7 +310,7 @@ impl Watching {
     }
 
     /// A node without a leader gets no changes. The client should go on at another node.
-    fn cut_off(&self) -> ApiError {
+    fn no_leader_error(&self) -> ApiError {
         let why = "this node has no leader, so it gets no changes: ask another node".to_owned();
         Error::NoQuorum { role: self.session.leadership().role, why }.into()
     }
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_browser_that_comes_back_says_more_than_the_url() {
+    fn last_event_id_overrides_since() {
         let headers = |id: &'static str| {
             HeaderMap::from_iter([(
                 http::HeaderName::from_static("last-event-id"),

@@ -15,7 +15,7 @@ use bellwether_node::session::lab::{Armed, Fault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-enum FaultText {
+enum FaultJson {
     Sync,
     Full,
     Slow,
@@ -23,9 +23,9 @@ enum FaultText {
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct ArmedText {
+struct DiskFaultJson {
     /// `null` means that nothing fails.
-    fail: Option<FaultText>,
+    fail: Option<FaultJson>,
     #[serde(default)]
     path: String,
     /// How much longer each sync of a slow disk takes.
@@ -40,21 +40,21 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl ArmedText {
+impl DiskFaultJson {
     fn armed(self) -> Option<Armed> {
         let fault = match self.fail? {
-            FaultText::Sync => Fault::Sync,
-            FaultText::Full => Fault::Full,
-            FaultText::Slow => Fault::Slow(Duration::from_millis(self.delay_ms.min(MAX_DELAY_MS))),
+            FaultJson::Sync => Fault::Sync,
+            FaultJson::Full => Fault::Full,
+            FaultJson::Slow => Fault::Slow(Duration::from_millis(self.delay_ms.min(MAX_DELAY_MS))),
         };
         Some(Armed { fault, path: self.path })
     }
 
     fn of(armed: Armed) -> Self {
         let (fail, delay_ms) = match armed.fault {
-            Fault::Sync => (FaultText::Sync, 0),
-            Fault::Full => (FaultText::Full, 0),
-            Fault::Slow(delay) => (FaultText::Slow, delay.as_millis() as u64),
+            Fault::Sync => (FaultJson::Sync, 0),
+            Fault::Full => (FaultJson::Full, 0),
+            Fault::Slow(delay) => (FaultJson::Slow, delay.as_millis() as u64),
         };
         Self { fail: Some(fail), path: armed.path, delay_ms }
     }
@@ -62,21 +62,21 @@ impl ArmedText {
 
 #[derive(Serialize)]
 struct DiskReply {
-    armed: Option<ArmedText>,
+    armed: Option<DiskFaultJson>,
     struck: u64,
 }
 
 /// The fault that is armed, and how often faults have struck.
 pub fn disk(request: &Request<'_>) -> ApiResult {
     let (armed, struck) = lab(request)?.disk();
-    Ok(reply::json(StatusCode::OK, &DiskReply { armed: armed.map(ArmedText::of), struck }))
+    Ok(reply::json(StatusCode::OK, &DiskReply { armed: armed.map(DiskFaultJson::of), struck }))
 }
 
 /// Arms one fault, which replaces the previous one.
 pub async fn fail_disk(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let lab = lab(request)?;
     let example = r#"such as {"fail":"sync","path":".seg"}; also "full", null for no fault, and {"fail":"slow","delayMs":80}"#;
-    let wanted: ArmedText = read(request, body, example).await?;
+    let wanted: DiskFaultJson = read(request, body, example).await?;
     lab.fail_disk(wanted.armed());
     disk(request)
 }
@@ -86,13 +86,13 @@ const MAX_AHEAD_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Ahead {
+struct ClockOffset {
     ahead_ms: u64,
 }
 
 pub async fn clock(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let lab = lab(request)?;
-    let ahead: Ahead = read(request, body, r#"such as {"aheadMs":3600000}"#).await?;
+    let ahead: ClockOffset = read(request, body, r#"such as {"aheadMs":3600000}"#).await?;
     if ahead.ahead_ms > MAX_AHEAD_MS {
         return Err(ApiError::invalid(format!("aheadMs must be 0 to {MAX_AHEAD_MS}")));
     }
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn faults_are_read_as_they_are_documented() {
-        let read = |text: &str| serde_json::from_str::<ArmedText>(text).map(ArmedText::armed);
+        let read = |text: &str| serde_json::from_str::<DiskFaultJson>(text).map(DiskFaultJson::armed);
         let log = Armed { fault: Fault::Sync, path: "log/".to_owned() };
         assert_eq!(read(r#"{"fail":"sync","path":"log/"}"#).expect("good"), Some(log));
         let slow = Armed { fault: Fault::Slow(Duration::from_millis(80)), path: String::new() };

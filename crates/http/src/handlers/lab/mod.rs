@@ -1,6 +1,6 @@
 //! `/v1/lab`: faults on demand, on nodes started with `--lab`.
 //!
-//! This module has the faults of the network, and silent damage to a value. The others have a module each.
+//! This module has the faults of the network, and silent corruption of a value. The others have a module each.
 
 pub mod lessons;
 pub mod machine;
@@ -26,7 +26,7 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 /// The rules for one direction of a link, as users write them.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct RulesText {
+struct RulesJson {
     delay_ms: u64,
     cut: bool,
     loss: f64,
@@ -34,7 +34,7 @@ struct RulesText {
     reorder: f64,
 }
 
-impl RulesText {
+impl RulesJson {
     fn of(rules: Rules) -> Self {
         let Rules { delay, cut, loss, duplicate, reorder } = rules;
         Self { delay_ms: delay.as_millis() as u64, cut, loss, duplicate, reorder }
@@ -60,15 +60,15 @@ impl RulesText {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct LinkRequest {
-    send: RulesText,
-    receive: RulesText,
+    send: RulesJson,
+    receive: RulesJson,
     seed: Option<u64>,
 }
 
 #[derive(Serialize)]
-struct WayReply {
+struct DirectionReply {
     #[serde(flatten)]
-    rules: RulesText,
+    rules: RulesJson,
     counts: CountsReply,
 }
 
@@ -82,11 +82,11 @@ struct CountsReply {
     reordered: u64,
 }
 
-impl WayReply {
+impl DirectionReply {
     fn of(WayState { rules, counts }: WayState) -> Self {
         let Counts { passed, delayed, cut, lost, duplicated, reordered } = counts;
         let counts = CountsReply { passed, delayed, cut, lost, duplicated, reordered };
-        Self { rules: RulesText::of(rules), counts }
+        Self { rules: RulesJson::of(rules), counts }
     }
 }
 
@@ -94,16 +94,16 @@ impl WayReply {
 #[serde(rename_all = "camelCase")]
 struct LinkReply {
     node_id: String,
-    send: WayReply,
-    receive: WayReply,
+    send: DirectionReply,
+    receive: DirectionReply,
 }
 
 impl LinkReply {
     fn of(link: LinkState) -> Self {
         Self {
             node_id: link.peer.to_string(),
-            send: WayReply::of(link.send),
-            receive: WayReply::of(link.receive),
+            send: DirectionReply::of(link.send),
+            receive: DirectionReply::of(link.receive),
         }
     }
 }
@@ -145,17 +145,17 @@ struct CorruptReply<'a> {
     key: &'a str,
 }
 
-/// Flips a bit of the key's value, only in this node's table.
+/// Flips a bit of the key's value, only in this node's database.
 pub async fn corrupt(request: &Request<'_>) -> ApiResult {
     let (lab, key) = (lab(request)?, request.name()?);
     lab.damage(&key).await.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => ApiError::key_not_found(&key).with_hint(error.to_string()),
-        _ => ApiError::invalid(format!("cannot damage the table: {error}")),
+        _ => ApiError::invalid(format!("cannot corrupt the database: {error}")),
     })?;
     Ok(reply::json(StatusCode::OK, &CorruptReply { success: true, key: &key }))
 }
 
-/// The laboratory, if the node was started with `--lab`.
+/// The lab, if the node was started with `--lab`.
 fn lab<'a>(request: &Request<'a>) -> Result<Lab<'a>, ApiError> {
     request.session.lab()?.ok_or_else(|| ApiError::not_found().with_hint("start the node with --lab"))
 }
@@ -166,7 +166,7 @@ async fn read<T: DeserializeOwned>(
     body: impl RequestBody,
     example: &'static str,
 ) -> Result<T, ApiError> {
-    let (text, _share) = request.body(body).await?;
+    let (text, _reservation) = request.body(body).await?;
     panics::parse(|| serde_json::from_slice(&text))?
         .map_err(|error| ApiError::invalid(format!("invalid request body: {error}")).with_hint(example))
 }
@@ -177,13 +177,13 @@ mod tests {
 
     #[test]
     fn rules_are_checked() {
-        let good = RulesText { delay_ms: 100, loss: 0.5, ..RulesText::default() };
+        let good = RulesJson { delay_ms: 100, loss: 0.5, ..RulesJson::default() };
         assert_eq!(good.check().expect("good").delay, Duration::from_millis(100));
         for bad in [
-            RulesText { delay_ms: 60_001, ..good },
-            RulesText { loss: 1.5, ..good },
-            RulesText { duplicate: -0.1, ..good },
-            RulesText { reorder: f64::NAN, ..good },
+            RulesJson { delay_ms: 60_001, ..good },
+            RulesJson { loss: 1.5, ..good },
+            RulesJson { duplicate: -0.1, ..good },
+            RulesJson { reorder: f64::NAN, ..good },
         ] {
             assert!(bad.check().is_err(), "{bad:?}");
         }

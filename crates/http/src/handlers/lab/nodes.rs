@@ -19,7 +19,7 @@ struct Nodes {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct NodeActionRequest {
     action: NodeAction,
 }
 
@@ -41,7 +41,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
 pub async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let example = r#"such as {"action":"kill"}; also stop, start, restart, pause, resume, wipe"#;
-    let Wanted { action } = read(request, body, example).await?;
+    let NodeActionRequest { action } = read(request, body, example).await?;
     let Done { text, .. } = ask(request, action, &request.name()?).await?;
     Ok(reply::json(StatusCode::OK, &json!({"done": text})))
 }

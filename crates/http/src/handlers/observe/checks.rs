@@ -80,7 +80,7 @@ pub async fn read(session: &Session, serializable: bool) -> Result<(), String> {
 }
 
 /// Whether the client asks for the individual checks.
-pub fn are_asked_for(request: &Request<'_>) -> bool {
+pub fn are_requested(request: &Request<'_>) -> bool {
     !request.all(VERBOSE).is_empty() || !request.all(EXCLUDE).is_empty()
 }
 

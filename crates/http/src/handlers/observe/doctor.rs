@@ -20,12 +20,12 @@ use bellwether_base::env::panics;
 use bellwether_doctor::{Facts, Member, Report, Survey, Unanswered, diagnose};
 use bellwether_node::{Caller, RelayError, Session};
 
-/// The time for a member's facts. A node that is short of CPU needs a while, and has the most to tell.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for a member's facts. A node that is short of CPU time is slow to respond, but its facts matter most.
+const FACTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The additional time for its probe.
-const PROBE_PATIENCE: Duration = Duration::from_secs(2);
-/// The time for a member that answers no pings.
-const SILENT_PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a member that answers no pings.
+const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection takes up to five round trips, and a probe makes another one.
 const ROUND_TRIPS: u32 = 14;
 /// A suggested command repeats the endpoint, so it must be as short as a URL.
@@ -36,7 +36,7 @@ const MAX_NODES: usize = 32;
 const MAX_SURVEY_BYTES: usize = 512 * 1024;
 
 #[derive(Deserialize)]
-struct Question {
+struct DiagnosisRequest {
     #[serde(flatten)]
     survey: Survey,
     /// The `--endpoint` of the suggested commands.
@@ -44,7 +44,7 @@ struct Question {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct GatheredReply {
+pub struct DiagnosisReply {
     #[serde(flatten)]
     report: Report,
     /// The facts from which the report was made, this node's first, and the members that sent none.
@@ -60,12 +60,12 @@ pub async fn facts(request: &Request<'_>) -> ApiResult {
     Ok(reply::json(StatusCode::OK, &request.session.facts()?))
 }
 
-pub async fn gathered(request: &Request<'_>) -> ApiResult {
+pub async fn cluster_diagnosis(request: &Request<'_>) -> ApiResult {
     let (session, probed) = (request.session, request.query.flag(PROBE));
     let flags = flags_for(session, request.query.text(ENDPOINT)).map_err(ApiError::invalid)?;
-    let _place = request.shared.long_calls.enter()?;
+    let _permit = request.shared.long_calls.enter()?;
 
-    // A node that has lost its disk is two members for a while, but answers only as one.
+    // A node that has lost its disk is listed as two members for a while, but answers only as one.
     let mut members = session.facts()?.members;
     members.retain(|member| member.node_id != session.config().name.as_str());
     members.sort_by_key(|member| member.round_trip_ms.is_some());
@@ -89,23 +89,23 @@ pub async fn gathered(request: &Request<'_>) -> ApiResult {
     }
     let report = diagnose(&survey, &flags);
     let Survey { facts, outdated, unanswered, .. } = survey;
-    Ok(reply::json(StatusCode::OK, &GatheredReply { report, facts, outdated, unanswered }))
+    Ok(reply::json(StatusCode::OK, &DiagnosisReply { report, facts, outdated, unanswered }))
 }
 
 async fn facts_of(session: &Session, member: &Member, probed: bool) -> Result<Facts, RelayError> {
-    let (target, patience) = match probed {
-        true => ("/v1/facts?probe=true", PATIENCE + PROBE_PATIENCE),
-        false => ("/v1/facts", PATIENCE),
+    let (target, timeout) = match probed {
+        true => ("/v1/facts?probe=true", FACTS_TIMEOUT + PROBE_TIMEOUT),
+        false => ("/v1/facts", FACTS_TIMEOUT),
     };
-    let patience = match member.round_trip_ms {
-        None if member.silent => SILENT_PATIENCE,
+    let timeout = match member.round_trip_ms {
+        None if member.silent => SILENT_MEMBER_TIMEOUT,
         round_trip_ms => {
-            patience + Duration::from_millis(round_trip_ms.unwrap_or(0.0).min(300.0) as u64) * ROUND_TRIPS
+            timeout + Duration::from_millis(round_trip_ms.unwrap_or(0.0).min(300.0) as u64) * ROUND_TRIPS
         }
     };
     let late =
-        |_| RelayError::Broken(format!("it did not answer {} within {patience:.0?}", session.config().name));
-    let text = tokio::time::timeout(patience, relay::get(session, &member.node_id, target))
+        |_| RelayError::Broken(format!("it did not answer {} within {timeout:.0?}", session.config().name));
+    let text = tokio::time::timeout(timeout, relay::get(session, &member.node_id, target))
         .await
         .map_err(late)??;
     serde_json::from_slice(&text).map_err(|error| RelayError::Broken(format!("unreadable facts: {error}")))
@@ -127,8 +127,8 @@ fn flags_for(session: &Session, endpoint: Option<&str>) -> Result<Vec<String>, S
 }
 
 pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
-    let (text, _share) = request.body(body).await?;
-    let Question { survey, endpoint } = panics::parse(|| parse(&text))?.map_err(|why| {
+    let (text, _reservation) = request.body(body).await?;
+    let DiagnosisRequest { survey, endpoint } = panics::parse(|| parse(&text))?.map_err(|why| {
         ApiError::invalid(why).with_hint(r#"send the replies of GET /v1/facts as {"facts":[...]}"#)
     })?;
 
@@ -138,20 +138,20 @@ pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResu
     Ok(reply::json(StatusCode::OK, &panics::parse(|| diagnose(&survey, &flags))?))
 }
 
-fn parse(text: &[u8]) -> Result<Question, String> {
+fn parse(text: &[u8]) -> Result<DiagnosisRequest, String> {
     if text.len() > MAX_SURVEY_BYTES {
         return Err(format!("the facts have more than {MAX_SURVEY_BYTES} bytes"));
     }
-    let question: Question =
+    let parsed: DiagnosisRequest =
         serde_json::from_slice(text).map_err(|error| format!("invalid facts: {error}"))?;
-    let Survey { facts, outdated, unanswered, .. } = &question.survey;
+    let Survey { facts, outdated, unanswered, .. } = &parsed.survey;
     let lists =
         facts.iter().flat_map(|facts| [facts.members.len(), facts.settings.len(), facts.alarms.len()]);
     let sides = facts.iter().filter_map(|facts| facts.conflict.as_ref()).map(|conflict| &conflict.sides);
     let lists =
         lists.chain(sides.flat_map(|sides| sides.iter().map(|side| side.nodes.len()).chain([sides.len()])));
     match lists.chain([facts.len(), outdated.len(), unanswered.len()]).all(|length| length <= MAX_NODES) {
-        true => Ok(question),
+        true => Ok(parsed),
         false => Err(format!("a list has more than {MAX_NODES} items")),
     }
 }

@@ -1,9 +1,9 @@
 //! `GET /v1/events`: the state of this node and its events, as a stream. The page at `/` listens to this stream
 //! of every member.
 
-mod figures;
-mod gathered;
-mod told;
+mod rates;
+mod all_members;
+mod election;
 
 use std::iter::zip;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use futures::Stream;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use self::figures::{Figures, Rates};
+use self::rates::{RateTracker, Rates};
 use crate::handlers::cluster::members::MemberReply;
 use crate::reply::error::ApiResult;
 use crate::reply::events as sse;
@@ -24,16 +24,16 @@ use bellwether_node::session::observe::{
     Event, EventKind, MESSAGE_KINDS, MessageKind, Observation, SentCounts, View, VoteAnswer,
 };
 
-/// The time between two looks at the node: as fast as a person can follow.
-const LOOK: Duration = Duration::from_millis(100);
-/// The state of a node without events is sent this often, with its figures.
-const REFRESH: Duration = Duration::from_millis(500);
+/// The interval for polling the node's state: as fast as a person can follow.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The state of a node without events is sent this often, with its rates.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 pub fn get(request: &Request<'_>) -> ApiResult {
     let permit = request.shared.long_calls.enter()?;
     let session = request.session.clone();
     Ok(match request.query.text(MEMBERS) {
-        Some("all") => sse::reply(request.session, permit, gathered::listen(session)),
+        Some("all") => sse::reply(request.session, permit, all_members::listen(session)),
         _ => sse::reply(request.session, permit, listen(session)),
     })
 }
@@ -42,12 +42,12 @@ pub fn get(request: &Request<'_>) -> ApiResult {
 fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
     async_stream::stream! {
         let mut listener = Listener::new(session);
-        let mut looks = interval(LOOK);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let Ok(seen) = listener.session.observe() else { return };
-            let text = listener.news(&seen);
+            let text = listener.poll(&seen);
             if !text.is_empty() {
                 yield text;
             }
@@ -61,8 +61,8 @@ fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
 /// The state that a listener has already received.
 struct Listener {
     session: Session,
-    figures: Figures,
-    /// The number of events that the node had at the last look.
+    rates: RateTracker,
+    /// The number of events that the node had at the last poll.
     events: u64,
     sent: Vec<(MemberName, SentCounts)>,
     last: Option<(Progress, Instant)>,
@@ -97,11 +97,11 @@ impl Progress {
 impl Listener {
     fn new(session: Session) -> Self {
         let sent = session.sent();
-        Self { figures: Figures::new(&session), session, events: 0, sent, last: None }
+        Self { rates: RateTracker::new(&session), session, events: 0, sent, last: None }
     }
 
     /// Everything that has happened since the last call, as text for the stream.
-    fn news(&mut self, seen: &Observation) -> Vec<u8> {
+    fn poll(&mut self, seen: &Observation) -> Vec<u8> {
         let mut text = Vec::new();
         let (events, count) = self.session.events_after(self.events);
         self.events = count;
@@ -113,13 +113,13 @@ impl Listener {
         }
         self.sent = sent;
         let progress = Progress::of(seen);
-        let is_news =
-            self.last.as_ref().is_none_or(|(last, at)| *last != progress || at.elapsed() >= REFRESH);
-        if is_news {
+        let is_due =
+            self.last.as_ref().is_none_or(|(last, at)| *last != progress || at.elapsed() >= REFRESH_INTERVAL);
+        if is_due {
             sse::write(
                 &mut text,
                 "node",
-                &NodeEvent::of(&self.session, seen, self.figures.look(&self.session)),
+                &NodeEvent::of(&self.session, seen, self.rates.sample(&self.session)),
             );
             self.last = Some((progress, Instant::now()));
         }
@@ -163,13 +163,13 @@ fn kind_name(kind: MessageKind) -> &'static str {
 }
 
 #[derive(Serialize)]
-struct ToldLine<'a> {
+struct LineEvent<'a> {
     ms: u64,
     line: &'a str,
 }
 
 #[derive(Serialize)]
-struct VoteAsked<'a> {
+struct VoteRequestEvent<'a> {
     ms: u64,
     term: Term,
     pre: bool,
@@ -177,7 +177,7 @@ struct VoteAsked<'a> {
 }
 
 #[derive(Serialize)]
-struct VoteReceived<'a> {
+struct VoteResponseEvent<'a> {
     ms: u64,
     term: Term,
     pre: bool,
@@ -190,16 +190,16 @@ fn write_event(text: &mut Vec<u8>, Event { event, voter }: &Event) {
     let ms = event.time_ms;
     let voter = voter.as_ref().map(MemberName::as_str);
     match &event.kind {
-        EventKind::Line(line) => sse::write(text, "told", &ToldLine { ms, line }),
-        EventKind::Election(line) => sse::write(text, "told", &told::ToldElection::of(ms, line)),
+        EventKind::Line(line) => sse::write(text, "told", &LineEvent { ms, line }),
+        EventKind::Election(line) => sse::write(text, "told", &election::ElectionEvent::of(ms, line)),
         EventKind::VoteRequest(request) => {
-            let asked = VoteAsked { ms, term: request.term, pre: request.is_pre_vote, to: voter };
+            let asked = VoteRequestEvent { ms, term: request.term, pre: request.is_pre_vote, to: voter };
             sse::write(text, "asked", &asked);
         }
         EventKind::VoteAnswer(VoteAnswer { request, refused }) => {
             let (term, pre) = (request.term, request.is_pre_vote);
             let (granted, why) = (refused.is_none(), *refused);
-            sse::write(text, "vote", &VoteReceived { ms, term, pre, from: voter, granted, why });
+            sse::write(text, "vote", &VoteResponseEvent { ms, term, pre, from: voter, granted, why });
         }
     }
 }
@@ -228,7 +228,7 @@ struct NodeEvent<'a> {
     quorum_ack_ms: Option<u64>,
     /// On a follower: milliseconds since the last message of its leader.
     leader_heard_ms: Option<u64>,
-    /// The silence of a leader after which it counts as lost.
+    /// The time without a message from the leader after which it counts as failed.
     election_timeout_ms: u64,
     not_ready: Option<&'a str>,
     lab: bool,
@@ -288,7 +288,7 @@ impl<'a> NodeEvent<'a> {
             lab: session.config().lab,
             members: members.collect(),
             rates,
-            log: log.iter().map(figures::entry).collect(),
+            log: log.iter().map(rates::entry).collect(),
         }
     }
 }
@@ -298,11 +298,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_new_messages_are_told() {
+    fn only_new_messages_are_sent() {
         let name = |text| MemberName::parse(text).expect("a name");
         let before = vec![(name("b"), [5, 1, 0, 0])];
         let now = vec![(name("b"), [7, 1, 0, 0]), (name("c"), [0, 0, 2, 0])];
-        let told = serde_json::to_string(&new_messages(&before, &now)).expect("serialisable");
-        assert_eq!(told, r#"[{"to":"b","kind":"entries","count":2},{"to":"c","kind":"snapshot","count":2}]"#);
+        let json = serde_json::to_string(&new_messages(&before, &now)).expect("serialisable");
+        assert_eq!(json, r#"[{"to":"b","kind":"entries","count":2},{"to":"c","kind":"snapshot","count":2}]"#);
     }
 }

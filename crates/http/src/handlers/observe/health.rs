@@ -21,7 +21,7 @@ use bellwether_node::{Session, Status};
 
 pub async fn live(request: &Request<'_>) -> ApiResult {
     let session = request.session;
-    if checks::are_asked_for(request) {
+    if checks::are_requested(request) {
         return checks::report(request, checks::LIVE).await;
     }
     Ok(match session.alive().await {
@@ -32,7 +32,7 @@ pub async fn live(request: &Request<'_>) -> ApiResult {
 
 pub async fn ready(request: &Request<'_>) -> ApiResult {
     let session = request.session;
-    if checks::are_asked_for(request) {
+    if checks::are_requested(request) {
         return checks::report(request, checks::READY).await;
     }
     let json = media::accepts(request.headers, "application/json");
@@ -57,7 +57,7 @@ const NO_ROOM: &str = "writes that grow the data may be refused: the free disk s
 const NO_SPACE_ALARM: &str =
     "the alarm NOSPACE refuses writes that grow the data: `bellwether alarm disarm` clears it";
 
-/// `caveat` is what a ready node cannot do.
+/// `caveat` names a limitation of a node that is ready.
 fn ready_reply(status: &Status, caveat: Option<&str>, json: bool) -> Response<Body> {
     let stopping = status.draining.then_some("this node is stopping");
     let reason = stopping.or(status.not_ready.as_deref());
@@ -140,7 +140,7 @@ pub struct VersionReply {
     bellwether: &'static str,
 }
 
-/// The versions of etcd's interface, for clients that look before they call, and the version of Bellwether.
+/// The versions of etcd's interface, for clients that check them first, and the version of Bellwether.
 pub fn version() -> ApiResult {
     let (etcdserver, bellwether) = (ETCD_VERSION, env!("CARGO_PKG_VERSION"));
     Ok(reply::json(

@@ -29,7 +29,7 @@ pub struct Scrape(Registry);
 impl Scrape {
     pub fn new(session: Session, mut registry: Registry) -> Self {
         session.metrics().register(&mut registry);
-        registry.register_collector(Box::new(Figures(session)));
+        registry.register_collector(Box::new(NodeCollector(session)));
         Self(registry)
     }
 
@@ -55,15 +55,15 @@ fn page(text: String, asked: &HeaderMap) -> Response<Body> {
 }
 
 /// Gauges of a node, read at the moment of the scrape.
-struct Figures(Session);
+struct NodeCollector(Session);
 
-impl fmt::Debug for Figures {
+impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Figures")
+        f.write_str("NodeCollector")
     }
 }
 
-impl Collector for Figures {
+impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
         encode(&self.0.status_as_replica(), &self.0.stats(), encoder)?;
@@ -96,9 +96,9 @@ fn encode(status: &Status, stats: &StoreStats, encoder: &mut DescriptorEncoder<'
     plain("store_revision", "The store's revision", stats.revision)?;
     plain("store_compacted_revision", "The revision up to which history is compacted", stats.compacted)?;
     plain("store_keys", "Keys", stats.keys)?;
-    plain("store_tail_rows", "Applied rows not yet in the table", stats.tail_rows)?;
-    plain("store_tail_bytes", "Bytes of applied rows not yet in the table", stats.tail_bytes)?;
-    plain("store_disk_bytes", "Bytes of the table on disk", stats.disk_bytes)?;
+    plain("store_tail_rows", "Applied rows not yet in the database", stats.tail_rows)?;
+    plain("store_tail_bytes", "Bytes of applied rows not yet in the database", stats.tail_bytes)?;
+    plain("store_disk_bytes", "Bytes of the database on disk", stats.disk_bytes)?;
     roles(status, encoder)?;
     lags(status, encoder)?;
     network(status, encoder)

@@ -9,7 +9,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use bellwether_base::metrics::as_gauge;
 use bellwether_base::metrics::scrape::family;
-use bellwether_doctor::{Facts, findings_of};
+use bellwether_doctor::{Facts, local_findings};
 
 /// A gauge has no series while its value is unknown.
 pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -87,7 +87,7 @@ fn verdict(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let answers = answers.into_iter().map(|(name, is_up)| ([("member", name)], as_gauge(is_up.into())));
     family(encoder, "bellwether_member_up", "1 when that member answers this node", answers)?;
 
-    let findings = findings_of(facts.clone());
+    let findings = local_findings(facts.clone());
     let kinds: BTreeSet<_> =
         findings.iter().map(|finding| (name_of(finding.cause), name_of(finding.severity))).collect();
     let kinds = kinds

@@ -15,7 +15,7 @@ pub struct SeriesReply {
     step_seconds: u64,
     /// The oldest comes first. A restart clears them.
     points: Vec<Point>,
-    /// The last 100 that this node has seen since its start, the oldest first.
+    /// The last 100 events that this node has seen since it booted, the oldest first.
     events: Vec<ClusterEvent>,
 }
 

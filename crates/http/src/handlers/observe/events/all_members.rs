@@ -15,10 +15,10 @@ use crate::relay;
 use crate::reply::events as sse;
 use bellwether_node::{RelayError, Session};
 
-/// The time between two looks at the membership, and between two attempts to reach a member.
-const PAUSE: Duration = Duration::from_millis(500);
-/// A member sends its state twice a second. A connection at the longest distance takes less than this, too.
-const SILENCE: Duration = Duration::from_secs(3);
+/// The time between two polls of the membership, and between two attempts to reach a member.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A member sends its state twice a second. Connecting at the highest supported RTT takes less than this, too.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,11 +34,11 @@ pub fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
         let own_name = session.config().name.to_string();
         let mut own = Box::pin(super::listen(session.clone()));
         let (mut others, mut followed) = (SelectAll::new(), BTreeMap::<String, AbortHandle>::new());
-        let mut looks = interval(PAUSE);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! { biased;
-                _ = looks.tick() => {
+                _ = ticks.tick() => {
                     let names = session.status().members.into_iter().map(|member| member.name.to_string());
                     let names: BTreeSet<String> = names.filter(|name| *name != own_name).collect();
                     followed.extract_if(.., |name, _| !names.contains(name)).for_each(|(_, left)| left.abort());
@@ -63,15 +63,15 @@ pub fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
 /// The wrapped events of another member, and an event `gone` after each attempt that fails.
 fn follow(session: Session, name: String) -> impl Stream<Item = Vec<u8>> + Send {
     async_stream::stream! {
-        let silent = || RelayError::Broken(format!("it has sent nothing for {SILENCE:?}"));
+        let silent = || RelayError::Broken(format!("it has sent nothing for {IDLE_TIMEOUT:?}"));
         loop {
-            let begun = timeout(SILENCE, relay::begin(&session, &name, "/v1/events")).await;
-            let error = match begun.unwrap_or_else(|_| Err(silent())) {
+            let opened = timeout(IDLE_TIMEOUT, relay::begin(&session, &name, "/v1/events")).await;
+            let error = match opened.unwrap_or_else(|_| Err(silent())) {
                 Err(error) => error,
                 Ok(mut chunks) => {
                     let mut received = Vec::new();
                     loop {
-                        match timeout(SILENCE, chunks.next()).await {
+                        match timeout(IDLE_TIMEOUT, chunks.next()).await {
                             Ok(Some(Ok(chunk))) => received.extend_from_slice(&chunk),
                             Ok(Some(Err(why))) => break RelayError::Broken(why),
                             Ok(None) => break RelayError::Broken("it has ended its stream".to_owned()),
@@ -86,7 +86,7 @@ fn follow(session: Session, name: String) -> impl Stream<Item = Vec<u8>> + Send 
             let mut text = Vec::new();
             sse::write(&mut text, "member", &Wrapped { node_id: &name, event: "gone", data });
             yield text;
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

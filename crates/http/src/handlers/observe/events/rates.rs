@@ -1,4 +1,4 @@
-//! Figures that need two looks at the node: the requests in between, and how long they took.
+//! Request rates and latencies, computed from the difference between two samples of the node's counters.
 
 use std::time::Duration;
 
@@ -40,8 +40,8 @@ struct PerSecond {
     timeouts: f64,
 }
 
-/// The counters at the start of the current window, and the figures of the last one.
-pub struct Figures {
+/// The counters at the start of the current window, and the rates of the last one.
+pub struct RateTracker {
     since: Instant,
     writes: Buckets,
     reads: Buckets,
@@ -56,7 +56,7 @@ fn quantiles(now: &Buckets, before: &Buckets) -> Option<Quantiles> {
     Some(Quantiles { p50: ms(0.5)?, p99: ms(0.99)? })
 }
 
-impl Figures {
+impl RateTracker {
     pub fn new(session: &Session) -> Self {
         let metrics = session.metrics();
         Self {
@@ -70,7 +70,7 @@ impl Figures {
         }
     }
 
-    pub fn look(&mut self, session: &Session) -> Rates {
+    pub fn sample(&mut self, session: &Session) -> Rates {
         if self.since.elapsed() >= WINDOW {
             let now = Self::new(session);
             *self = Self { last: now.since(self), ..now };

@@ -7,7 +7,7 @@ use bellwether_base::types::Term;
 use bellwether_node::session::observe::{ElectionLine, ElectionStep};
 
 #[derive(Serialize)]
-pub struct ToldElection<'a> {
+pub struct ElectionEvent<'a> {
     ms: u64,
     line: &'a str,
     election: Election<'a>,
@@ -20,7 +20,7 @@ struct Election<'a> {
     candidate: &'a str,
 }
 
-impl<'a> ToldElection<'a> {
+impl<'a> ElectionEvent<'a> {
     pub fn of(ms: u64, line: &'a ElectionLine) -> Self {
         let step = match line.step {
             ElectionStep::Started => "started",
