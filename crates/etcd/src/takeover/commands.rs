@@ -1,4 +1,4 @@
-//! Turns the entries that only etcd's log has into entries of ours, which the new cluster applies.
+//! Translates the entries that only etcd's log has into Bellwether commands, which the new cluster applies.
 //!
 //! Many of etcd's messages have the same encoding as ours, so they are decoded as ours.
 
@@ -23,8 +23,8 @@ use bellwether_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use super::members::MEMBER_CHANGE;
 use super::stopped::{StoppedEtcd, decode};
 
-/// The fields of requests that change nothing that a node keeps: those of etcd's second API (2), reads, logins, the
-/// version, and the names and client URLs of members. A checkpoint of leases (11) only shortens their time.
+/// The field numbers of requests that change nothing that a node keeps: etcd's v2 API (2), reads, logins, the version,
+/// and the names and client URLs of members. A lease checkpoint (11) only shortens the remaining TTL.
 const WITHOUT_EFFECT: [u32; 13] = [2, 3, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900];
 /// The default of etcd for new passwords.
 const BCRYPT_COST: u32 = 10;
@@ -131,7 +131,7 @@ enum TxnOpKind {
     Txn(Txn),
 }
 
-/// The commands that etcd's table does not have yet.
+/// The commands that etcd's database does not have yet.
 pub fn later(etcd: &StoppedEtcd) -> io::Result<Vec<Command>> {
     let member = etcd.log.member;
     let mut commands = Vec::new();
@@ -169,7 +169,7 @@ fn fields(mut message: &[u8]) -> Result<Vec<u32>, prost::DecodeError> {
 
 fn unknown(what: &str) -> io::Error {
     invalid(format!(
-        "etcd's log has a {what} that this version does not know: start etcd here once more, and stop it. Then its table has everything"
+        "etcd's log has a {what} that this version does not know: start etcd here once more, and stop it. Then its database has everything"
     ))
 }
 
@@ -333,11 +333,11 @@ mod tests {
 
     #[test]
     fn requests_without_effect_are_left_out_and_unknown_ones_refused() {
-        // A request of etcd's second API, as version 3.4 logs it: an id, a method, a path and a value.
-        let second_api = b"\x08\x01\x12\x03PUT\x1a\x0a/0/version\x22\x053.4.0".as_slice();
+        // A request of etcd's v2 API, as version 3.4 logs it: an id, a method, a path and a value.
+        let v2_api = b"\x08\x01\x12\x03PUT\x1a\x0a/0/version\x22\x053.4.0".as_slice();
         // A read of the roles, and a request that no version has.
         let (read, unknown) = (b"\x92\x4b\x00".as_slice(), b"\x92\x7d\x00".as_slice());
-        for (request, is_known) in [(&[][..], true), (second_api, true), (read, true), (unknown, false)] {
+        for (request, is_known) in [(&[][..], true), (v2_api, true), (read, true), (unknown, false)] {
             let translated = translate(&Bytes::from_static(request), 5);
             assert_eq!(
                 translated.as_ref().is_ok_and(Option::is_none),

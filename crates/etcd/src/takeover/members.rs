@@ -1,15 +1,15 @@
 //! Finds the members of a stopped etcd, and which of them vote.
 //!
-//! A wrong answer loses data: a member that takes itself for the only voter founds the cluster without the writes
-//! of the others. etcd has three records of its members, and they can differ:
+//! A wrong result loses data, because a member that believes it is the only voter bootstraps the cluster without the
+//! writes of the others. etcd has three records of its members, and they can differ:
 //!
 //! - The newest snapshot and the changes in the log after it. Raft counts these voters, in every version.
-//! - The bucket `members` of the table. Before version 3.6, etcd writes it but does not read it, so it can have
+//! - The bucket `members` of the database. Before version 3.6, etcd writes it but does not read it, so it can have
 //!   members from before a restore. From 3.6 on, it is etcd's list of members.
-//! - `confState` in the table. No version reads it, and a restore leaves it as it was. It is not used here.
+//! - `confState` in the database. No version reads it, and a restore leaves it as it was. It is not used here.
 //!
 //! So the first record decides until version 3.5, and the second one from 3.6 on. If the first one then has other
-//! voters, etcd itself has two opinions, and the takeover is refused.
+//! voters, etcd's own records conflict, and the takeover is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 
-use crate::takeover::files::{EtcdSnapshot, EtcdTable, LogEntry, V2Node};
+use crate::takeover::files::{EtcdDatabase, EtcdSnapshot, LogEntry, V2Node};
 use bellwether_base::error::invalid;
 
 use super::stopped::decode;
@@ -67,42 +67,42 @@ struct Details {
 
 /// One record of the members.
 #[derive(Debug, Default)]
-pub struct Roster {
+pub struct MemberList {
     pub members: BTreeMap<u64, EtcdMember>,
     pub removed: BTreeSet<u64>,
 }
 
-impl Roster {
-    pub fn of_table(table: &EtcdTable) -> io::Result<Self> {
-        let mut roster = Self::default();
-        for (key, member) in table.items("members")? {
-            roster.members.insert(id(&key)?, serde_json::from_slice(&member)?);
+impl MemberList {
+    pub fn from_database(database: &EtcdDatabase) -> io::Result<Self> {
+        let mut list = Self::default();
+        for (key, member) in database.items("members")? {
+            list.members.insert(id(&key)?, serde_json::from_slice(&member)?);
         }
-        roster.removed =
-            table.items("members_removed")?.keys().map(|key| id(key)).collect::<io::Result<_>>()?;
-        Ok(roster)
+        list.removed =
+            database.items("members_removed")?.keys().map(|key| id(key)).collect::<io::Result<_>>()?;
+        Ok(list)
     }
 
-    pub fn of_snapshot(snapshot: &EtcdSnapshot) -> io::Result<Self> {
+    pub fn from_snapshot(snapshot: &EtcdSnapshot) -> io::Result<Self> {
         let part = |member: &V2Node, name: &str| -> io::Result<EtcdMember> {
             member
                 .child(name)
                 .map_or(Ok(EtcdMember::default()), |part| Ok(serde_json::from_str(&part.value)?))
         };
-        let mut roster = Self::default();
+        let mut list = Self::default();
         for (key, member) in snapshot.store.list(&["0", "members"]) {
             let (id, name) = (id(key.as_bytes())?, part(member, "attributes")?.name);
             let is_learner = snapshot.learners.contains(&id);
             if is_learner || snapshot.voters.contains(&id) {
-                roster.members.insert(id, EtcdMember { name, is_learner, ..part(member, "raftAttributes")? });
+                list.members.insert(id, EtcdMember { name, is_learner, ..part(member, "raftAttributes")? });
             }
         }
-        if let Some(unknown) = snapshot.voters.iter().find(|id| !roster.members.contains_key(id)) {
-            return Err(undecided(format_args!("its snapshot has no URL for the voter {unknown:x}")));
+        if let Some(unknown) = snapshot.voters.iter().find(|id| !list.members.contains_key(id)) {
+            return Err(ambiguous_voters(format_args!("its snapshot has no URL for the voter {unknown:x}")));
         }
         let removed = snapshot.store.list(&["0", "removed_members"]);
-        roster.removed = removed.map(|(key, _)| id(key.as_bytes())).collect::<io::Result<_>>()?;
-        Ok(roster)
+        list.removed = removed.map(|(key, _)| id(key.as_bytes())).collect::<io::Result<_>>()?;
+        Ok(list)
     }
 
     /// Applies the changes among these entries.
@@ -147,28 +147,32 @@ impl Roster {
     }
 }
 
-/// Chooses the record by which this version of etcd goes. `of_raft` is an error if the files for it are gone.
-pub fn choose(version: &str, of_table: Roster, of_raft: io::Result<Roster>) -> io::Result<Roster> {
+/// Chooses the record that this version of etcd treats as authoritative. `from_raft` is an error if its files are gone.
+pub fn choose(
+    version: &str,
+    from_database: MemberList,
+    from_raft: io::Result<MemberList>,
+) -> io::Result<MemberList> {
     let minor = version.split('.').nth(1).and_then(|minor| minor.parse::<u32>().ok());
     if minor.is_some_and(|minor| minor >= 6) {
-        return match of_raft.map(|of_raft| of_raft.voters()) {
-            Ok(voters) if voters != of_table.voters() => Err(undecided(format_args!(
-                "its table has the voters {:x?}, but its snapshot and log have {voters:x?}",
-                of_table.voters()
+        return match from_raft.map(|from_raft| from_raft.voters()) {
+            Ok(voters) if voters != from_database.voters() => Err(ambiguous_voters(format_args!(
+                "its database has the voters {:x?}, but its snapshot and log have {voters:x?}",
+                from_database.voters()
             ))),
-            _ => Ok(of_table),
+            _ => Ok(from_database),
         };
     }
 
-    let mut roster = of_raft?;
+    let mut list = from_raft?;
     // A member announces its name when it starts, and not with the change that adds it.
-    for (id, member) in roster.members.iter_mut().filter(|(_, member)| member.name.is_empty()) {
-        member.name = of_table.members.get(id).map(|known| known.name.clone()).unwrap_or_default();
+    for (id, member) in list.members.iter_mut().filter(|(_, member)| member.name.is_empty()) {
+        member.name = from_database.members.get(id).map(|known| known.name.clone()).unwrap_or_default();
     }
-    Ok(roster)
+    Ok(list)
 }
 
-pub fn undecided(why: impl std::fmt::Display) -> io::Error {
+pub fn ambiguous_voters(why: impl std::fmt::Display) -> io::Error {
     invalid(format!(
         "it is not certain which members of etcd vote: {why}. Start etcd again, save a backup with `etcdctl snapshot save`, and make a new cluster from it with `bellwether snapshot restore`"
     ))
@@ -187,18 +191,18 @@ mod tests {
     const SECOND: &str = r#"{"id":2,"peerURLs":["http://b:1"]}"#;
     const PROMOTION: &str = r#"{"id":2,"peerURLs":null,"isPromote":true}"#;
 
-    fn roster(changes: &[(i32, u64, &'static str)]) -> io::Result<Roster> {
+    fn list(changes: &[(i32, u64, &'static str)]) -> io::Result<MemberList> {
         let entry = |&(kind, member, context): &(i32, u64, &'static str)| {
             let data = MemberChange { kind, member, context: context.into() }.encode_to_vec().into();
             LogEntry { kind: MEMBER_CHANGE, term: 1, index: 1, data }
         };
-        Roster::default().after(&changes.iter().map(entry).collect::<Vec<_>>())
+        MemberList::default().after(&changes.iter().map(entry).collect::<Vec<_>>())
     }
 
     #[test]
     fn changes_apply_in_their_order_unless_etcd_has_refused_them() {
         let voters = |more: &[(i32, u64, &'static str)]| {
-            roster(&[&[(ADD, 1, FIRST)], more].concat()).expect("known").voters()
+            list(&[&[(ADD, 1, FIRST)], more].concat()).expect("known").voters()
         };
         assert_eq!(voters(&[(ADD_LEARNER, 2, SECOND)]), [1]);
         assert_eq!(voters(&[(ADD_LEARNER, 2, SECOND), (ADD, 2, PROMOTION), (REMOVE, 1, "")]), [2]);
@@ -208,15 +212,15 @@ mod tests {
         assert_eq!(voters(&[(ADD, 2, PROMOTION)]), [1], "there is no such learner");
         assert_eq!(voters(&[(ADD_LEARNER, 2, SECOND), (ADD, 2, SECOND)]), [1], "the id is taken");
         assert_eq!(voters(&[(ADD, 2, SECOND), (REMOVE, 2, ""), (ADD, 2, SECOND)]), [1], "it was removed");
-        assert!(roster(&[(9, 1, "")]).is_err());
+        assert!(list(&[(9, 1, "")]).is_err());
     }
 
     #[test]
     fn each_version_has_its_own_record_of_the_voters() {
-        let (one, two) = (|| roster(&[(ADD, 1, FIRST)]), || roster(&[(ADD, 1, FIRST), (ADD, 2, SECOND)]));
+        let (one, two) = (|| list(&[(ADD, 1, FIRST)]), || list(&[(ADD, 1, FIRST), (ADD, 2, SECOND)]));
         let gone = || Err(invalid("gone"));
         let voters =
-            |version, of_raft| choose(version, one().expect("known"), of_raft).ok().map(|it| it.voters());
+            |version, from_raft| choose(version, one().expect("known"), from_raft).ok().map(|it| it.voters());
         assert_eq!(voters("3.5.0", two()), Some(vec![1, 2]));
         assert_eq!(voters("3.5.0", gone()), None);
         assert_eq!(voters("3.6.0", gone()), Some(vec![1]));

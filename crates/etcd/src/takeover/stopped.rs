@@ -7,7 +7,7 @@ use std::io;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::takeover::files::{EtcdLog, EtcdSnapshot, EtcdTable, TableFile, entries_after};
+use crate::takeover::files::{DatabaseFile, EtcdDatabase, EtcdLog, EtcdSnapshot, entries_after};
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::error::invalid;
 use bellwether_base::proto::log::{EtcdData, Membership, VoterSet};
@@ -15,7 +15,7 @@ use bellwether_etcd_api::etcdserverpb::AlarmMember;
 use bellwether_node::takeover::awaited_member;
 use bellwether_node::{BackupFile, Restored};
 
-use super::members::{self, EtcdMember, MEMBER_CHANGE, Roster};
+use super::members::{self, EtcdMember, MEMBER_CHANGE, MemberList};
 use super::{commands, v2};
 
 /// The number of names in the warning about keys of the v2 API.
@@ -28,7 +28,7 @@ pub struct StoppedEtcd {
     pub members: BTreeMap<u64, EtcdMember>,
     pub(super) alarms: Vec<AlarmMember>,
     pub(super) log: EtcdLog,
-    table: EtcdTable,
+    database: EtcdDatabase,
     /// The names at the top of the v2 store.
     v2_names: BTreeSet<String>,
 }
@@ -36,9 +36,9 @@ pub struct StoppedEtcd {
 impl StoppedEtcd {
     /// The root of the disk is etcd's data directory.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
-        let table = EtcdTable::open(disk)?;
-        let log = EtcdLog::read(disk, table.applied()?)?;
-        let version = table.items("cluster")?.remove(b"clusterVersion".as_slice()).unwrap_or_default();
+        let database = EtcdDatabase::open(disk)?;
+        let log = EtcdLog::read(disk, database.applied()?)?;
+        let version = database.items("cluster")?.remove(b"clusterVersion".as_slice()).unwrap_or_default();
         let version = String::from_utf8(version).map_err(invalid)?;
 
         let snapshot = EtcdSnapshot::newest(disk, log.last.index)?;
@@ -51,9 +51,9 @@ impl StoppedEtcd {
                 format!("the members are in member/snap/*.snap, and in the log after it: {error}"),
             )
         });
-        let of_raft = later.and_then(|later| Roster::of_snapshot(&snapshot)?.after(&later));
-        let of_table = Roster::of_table(&table)?.after(&log.ahead)?;
-        let Roster { members, removed } = members::choose(&version, of_table, of_raft)?;
+        let from_raft = later.and_then(|later| MemberList::from_snapshot(&snapshot)?.after(&later));
+        let from_database = MemberList::from_database(&database)?.after(&log.ahead)?;
+        let MemberList { members, removed } = members::choose(&version, from_database, from_raft)?;
         if removed.contains(&log.member) {
             return Err(invalid(format!(
                 "this member was removed from its etcd cluster. {}",
@@ -61,15 +61,15 @@ impl StoppedEtcd {
             )));
         }
         if !members.contains_key(&log.member) {
-            return Err(members::undecided(format_args!(
+            return Err(members::ambiguous_voters(format_args!(
                 "its member {:x} is not among its members",
                 log.member
             )));
         }
 
-        let alarms = table.items("alarm")?.into_keys().map(|alarm| decode(alarm.into()));
+        let alarms = database.items("alarm")?.into_keys().map(|alarm| decode(alarm.into()));
         let alarms = alarms.collect::<io::Result<Vec<AlarmMember>>>()?;
-        Ok(Self { version, members, alarms, log, table, v2_names })
+        Ok(Self { version, members, alarms, log, database, v2_names })
     }
 
     /// A warning about data that a node does not take over, if there is any.
@@ -88,17 +88,17 @@ impl StoppedEtcd {
         self.members.iter().filter(|(_, member)| !member.is_learner).map(|(id, _)| *id)
     }
 
-    /// The number of changes that etcd's table does not have yet. Fails if one of them cannot be applied.
+    /// The number of changes that etcd's database does not have yet. Fails if one of them cannot be applied.
     pub fn later_changes(&self) -> io::Result<usize> {
         Ok(commands::later(self)?.len())
     }
 
-    /// etcd's table, which has the form of a backup.
-    pub(super) fn backup(&self) -> io::Result<BackupFile<TableFile>> {
-        BackupFile::open(self.table.file().clone(), true)
+    /// etcd's database, which has the form of a backup.
+    pub(super) fn backup(&self) -> io::Result<BackupFile<DatabaseFile>> {
+        BackupFile::open(self.database.file().clone(), true)
     }
 
-    /// Counts the keys of etcd's table, and finds its revision.
+    /// Counts the keys of etcd's database, and finds its revision.
     pub fn count(&self, workers: &Workers) -> io::Result<Restored> {
         self.backup()?.look(workers)
     }

@@ -1,4 +1,4 @@
-//! Finds the keys of etcd's v2 API, which a node does not take over. They are not in etcd's table, but in its
+//! Finds the keys of etcd's v2 API, which a node does not take over. They are not in etcd's database, but in its
 //! snapshots and its log.
 
 use std::collections::BTreeSet;
@@ -19,21 +19,21 @@ struct Request {
     path: String,
 }
 
-fn write_in(entry: &LogEntry) -> Option<Request> {
+fn decode_write(entry: &LogEntry) -> Option<Request> {
     let request = Request::decode(entry.data.clone()).ok()?;
     (["PUT", "POST", "DELETE"].contains(&&request.method[..]) && request.path.starts_with(KEYS))
         .then_some(request)
 }
 
 pub fn is_write(entry: &LogEntry) -> bool {
-    write_in(entry).is_some()
+    decode_write(entry).is_some()
 }
 
-/// The keys and directories at the top of the store, after these entries. Conditions and times to live are
-/// not looked at, because the result is only for a warning.
+/// The top-level keys and directories of the store after these entries. Conditions and TTLs are ignored, because the
+/// result is only for a warning.
 pub fn top_names(snapshot: &EtcdSnapshot, entries: &[LogEntry]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = snapshot.store.list(&["1"]).map(|(name, _)| name.clone()).collect();
-    for Request { method, path } in entries.iter().filter_map(write_in) {
+    for Request { method, path } in entries.iter().filter_map(decode_write) {
         let path = &path[KEYS.len()..];
         match method.as_str() {
             "DELETE" => names.remove(path),

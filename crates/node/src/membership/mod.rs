@@ -1,13 +1,13 @@
-//! Who belongs to the cluster, and who this node is in it.
+//! Cluster membership: which nodes belong to the cluster, and the identity of this node.
 //!
 //! One pure type, the [`arbiter::Arbiter`], decides whether this node bootstraps, joins, serves, waits or stops. The
 //! other modules collect its evidence and carry out its decisions:
 //!
 //! - `directory`: the contents of a data directory, and how they are restored, repaired, salvaged or set aside;
-//! - `discovery`: asks other nodes who they are, and finds members that have moved;
-//! - `bootstrap`: gives a node without a cluster one, and `takeover` does so with the data of a stopped etcd;
+//! - `discovery`: asks other nodes for their identity, and finds members that have moved;
+//! - `bootstrap`: creates or joins a cluster, and `takeover` does so with the data of a stopped etcd;
 //! - `guard`: compares a member with its peers, before it serves and whenever one of them is in doubt;
-//! - `boots`: records each start with the other members, which exposes older copies of a directory;
+//! - `boots`: registers each boot with the other members, which exposes older copies of a directory;
 //! - `changes`: adds, promotes and removes members, on the leader.
 
 pub mod arbiter;

@@ -84,7 +84,7 @@ pub struct LogEntry {
     pub data: Bytes,
 }
 
-/// The end of the log, after the last entry that etcd's table has.
+/// The end of the log, after the last entry that etcd's database has.
 #[derive(Debug, Default)]
 pub struct EtcdLog {
     pub cluster: u64,
@@ -92,16 +92,16 @@ pub struct EtcdLog {
     pub last: LogId,
     /// The last entry that is known to be committed. Others may be committed as well.
     pub committed: LogIndex,
-    /// The entries that the table does not have.
+    /// The entries that the database does not have.
     pub ahead: Vec<LogEntry>,
     ahead_bytes: usize,
 }
 
 impl EtcdLog {
-    /// `applied` is the last entry of the table.
+    /// `applied` is the last entry of the database.
     pub fn read(disk: &dyn Disk, applied: LogIndex) -> io::Result<Self> {
         let mut log = Self::default();
-        read_from(disk, applied, &mut |record| log.take(record, applied))?;
+        read_from(disk, applied, &mut |record| log.apply_record(record, applied))?;
         if log.member == 0 {
             return Err(invalid("etcd's log does not name its member"));
         }
@@ -114,7 +114,7 @@ impl EtcdLog {
         Ok(log)
     }
 
-    fn take(&mut self, record: Record, applied: LogIndex) -> io::Result<()> {
+    fn apply_record(&mut self, record: Record, applied: LogIndex) -> io::Result<()> {
         let data = record.data;
         match record.kind {
             METADATA => {
@@ -135,7 +135,7 @@ impl EtcdLog {
                     (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
                     if index > applied {
                         return Err(unfinished(
-                            "etcd has received a snapshot, and has not put it into its table",
+                            "etcd has received a snapshot, and has not put it into its database",
                         ));
                     }
                 }
@@ -146,20 +146,20 @@ impl EtcdLog {
     }
 
     fn add(&mut self, entry: LogEntry, applied: LogIndex) -> io::Result<()> {
-        let Some(place) = entry.index.checked_sub(applied + 1) else {
+        let Some(position) = entry.index.checked_sub(applied + 1) else {
             // This entry replaces all later ones, too.
             (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
             return Ok(());
         };
-        if place > self.ahead.len() as u64 {
+        if position > self.ahead.len() as u64 {
             return Err(lacks_entries(entry.index));
         }
-        let replaced = self.ahead.drain(place as usize..);
+        let replaced = self.ahead.drain(position as usize..);
         self.ahead_bytes -= replaced.map(|entry| entry.data.len()).sum::<usize>();
         self.ahead_bytes += entry.data.len();
         self.ahead.push(entry);
         match self.ahead_bytes > MAX_AHEAD_BYTES {
-            true => Err(unfinished("etcd's table is far behind its log")),
+            true => Err(unfinished("etcd's database is far behind its log")),
             false => Ok(()),
         }
     }
@@ -168,8 +168,8 @@ impl EtcdLog {
 /// The last entry of the log, which has the entry `known`.
 pub fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
     let mut log = EtcdLog::default();
-    // The table seems to have everything, so no entry is kept.
-    read_from(disk, known, &mut |record| log.take(record, LogIndex::MAX - 1))?;
+    // Pretend that the database has applied everything, so that no entry is kept.
+    read_from(disk, known, &mut |record| log.apply_record(record, LogIndex::MAX - 1))?;
     Ok(log.last)
 }
 
@@ -208,7 +208,7 @@ fn decode<M: Message + Default>(data: Bytes) -> io::Result<M> {
     M::decode(data).map_err(|error| invalid(format_args!("etcd's log cannot be read: {error}")))
 }
 
-/// Reads the log from the file on that has this entry.
+/// Reads the log, starting with the file that contains this entry.
 fn read_from(
     disk: &dyn Disk,
     index: LogIndex,
@@ -228,8 +228,8 @@ fn read_from(
         false => lacks_entries(files[0].0),
     })?;
     let mut crc = 0;
-    for (place, (_, name)) in files.iter().enumerate().skip(start) {
-        let mut file = LogFile::open(disk, name, place + 1 == files.len())?;
+    for (position, (_, name)) in files.iter().enumerate().skip(start) {
+        let mut file = LogFile::open(disk, name, position + 1 == files.len())?;
         while let Some(record) = file.next(&mut crc)? {
             each(record)?;
         }
@@ -284,31 +284,31 @@ impl<'a> LogFile<'a> {
         let mut length = [0; 8];
         let start = self.at + length.len() as u64;
         if start > self.bytes {
-            return if self.has_only_zeros()? { Ok(None) } else { Err(self.damaged()) };
+            return if self.has_only_zeros()? { Ok(None) } else { Err(self.corrupt_record()) };
         }
         self.input.read_exact(&mut length)?;
         let (message_bytes, padding) = match i64::from_le_bytes(length) {
             0 if !self.is_last || self.has_only_zeros()? => return Ok(None),
-            0 => return Err(self.damaged()),
+            0 => return Err(self.corrupt_record()),
             // The highest byte has the number of zeros after the message, and a mark that there are some.
             length => (length & 0xff_ffff_ffff_ffff, if length < 0 { length >> 56 & 7 } else { 0 }),
         };
         let end = start + (message_bytes + padding).cast_unsigned();
         if end > self.bytes {
-            return Err(self.damaged());
+            return Err(self.corrupt_record());
         }
         let mut bytes = vec![0; (end - start) as usize];
         self.input.read_exact(&mut bytes)?;
         let bytes = Bytes::from(bytes);
         let record = Record::decode(bytes.slice(..message_bytes as usize)).ok();
-        if let Some(record) = record.filter(|record| follows(record, crc)) {
+        if let Some(record) = record.filter(|record| is_valid_next(record, crc)) {
             self.at = end;
             return Ok(Some(record));
         }
         if self.is_last && has_empty_sector(start, &bytes) && self.has_only_zeros()? {
             return Ok(None);
         }
-        Err(self.damaged())
+        Err(self.corrupt_record())
     }
 
     /// Whether nothing was written after the last record that was read.
@@ -323,14 +323,14 @@ impl<'a> LogFile<'a> {
         }
     }
 
-    fn damaged(&self) -> io::Error {
+    fn corrupt_record(&self) -> io::Error {
         unfinished(format_args!("{DIRECTORY}/{} has an incomplete record at offset {}", self.name, self.at))
     }
 }
 
 /// Whether a record is valid after others with this checksum, which is then updated. The checksum does not cover
 /// the kind.
-fn follows(record: &Record, crc: &mut u32) -> bool {
+fn is_valid_next(record: &Record, crc: &mut u32) -> bool {
     // Each file begins with the checksum of the files before it.
     let is_start = record.kind == CHECKSUM;
     let expected = if is_start { *crc } else { crc32c::crc32c_append(*crc, &record.data) };
@@ -339,7 +339,7 @@ fn follows(record: &Record, crc: &mut u32) -> bool {
     is_right && (METADATA..=SNAPSHOT).contains(&record.kind)
 }
 
-/// Whether a sector has only zeros, because a crash has interrupted the write. No record is so empty.
+/// Whether a sector has only zeros, which indicates a torn write. No valid record has such a sector.
 fn has_empty_sector(offset: u64, bytes: &[u8]) -> bool {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(bytes.len() as u64) as usize;
     let (first, others) = bytes.split_at(first);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_read_from_the_end_of_the_table_on() {
+    fn the_log_is_read_from_the_end_of_the_database_on() {
         let disk = disk();
         let log = EtcdLog::read(&disk, 2).expect("whole");
         assert_eq!(ids(&log), [(2, 3), (2, 4), (3, 5), (3, 6)]);
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_the_table_has_replaces_later_ones() {
+    fn an_entry_that_the_database_has_replaces_later_ones() {
         let (disk, mut log) = (FakeDisk::new(), Writer::default());
         log.begin();
         (1..5).for_each(|index| log.entry(2, index, 20));

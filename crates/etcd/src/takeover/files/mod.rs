@@ -1,14 +1,14 @@
 //! The files of a stopped etcd, which are only read.
 //!
-//! A member of etcd has a table and a log, like a node of ours:
+//! A member of etcd has a database and a log, like a node of ours:
 //!
 //! ```text
-//! member/snap/db       the table: the state after one entry, in a database of bbolt
+//! member/snap/db       the database: the state after one entry, in bbolt's format
 //! member/wal/*.wal     the log: entries, votes, and what was committed
 //! member/snap/*.snap   snapshots: the members after one entry, and the keys of the v2 API
 //! ```
 //!
-//! etcd writes each entry to its log at once, but to its table only every 100 ms. So after a crash, the last
+//! etcd writes each entry to its log at once, but to its database only every 100 ms. So after a crash, the last
 //! entries are only in the log. `commands` applies them.
 
 mod log;
@@ -17,7 +17,7 @@ mod table;
 
 pub use log::{EtcdLog, LogEntry, entries_after, last_entry};
 pub use snapshot::{EtcdSnapshot, V2Node};
-pub use table::{EtcdTable, TableFile};
+pub use table::{DatabaseFile, EtcdDatabase};
 
 use std::fmt::Display;
 use std::io;

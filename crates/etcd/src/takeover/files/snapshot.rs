@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! 0000000000000002-000000000000186b.snap      the snapshot after entry 0x186b, which is of term 2
-//! 000000000000186b.snap.db                    a table that came from the leader, and is not in use yet
+//! 000000000000186b.snap.db                    a database that came from the leader, and is not in use yet
 //! ```
 
 use std::collections::BTreeMap;
@@ -88,8 +88,8 @@ pub struct EtcdSnapshot {
 }
 
 impl EtcdSnapshot {
-    /// The newest snapshot that can be read, of a member whose log ends at `last`. Like etcd, this passes over
-    /// damaged files, because an older snapshot and more of the log give the same state.
+    /// The newest readable snapshot of a member whose log ends at `last`. Like etcd, this skips corrupt files, because
+    /// an older snapshot and more of the log give the same state.
     pub fn newest(disk: &dyn Disk, last: LogIndex) -> io::Result<Self> {
         let names = disk.list(DIRECTORY)?;
         for name in names.iter().rev() {

@@ -1,4 +1,4 @@
-//! Reads the small buckets of etcd's table. The store reads the keys, as those of a backup.
+//! Reads the small buckets of etcd's database. The store reads the keys, as those of a backup.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,35 +14,35 @@ use bellwether_base::env::{Disk, File};
 use bellwether_base::types::LogIndex;
 
 const PATH: &str = "member/snap/db";
-/// The time between two lines about the progress. A table of some gigabytes takes a minute.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+/// The interval between two progress lines in the log. A database of some gigabytes takes a minute.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The file of the table; clones share it. Reports in the log how much of it was read.
+/// The file of the database; clones share it. Reports in the log how much of it was read.
 #[derive(Clone)]
-pub struct TableFile {
+pub struct DatabaseFile {
     file: Arc<dyn File>,
     read: Arc<Mutex<Progress>>,
 }
 
 struct Progress {
     bytes: u64,
-    told: Instant,
+    logged_at: Instant,
 }
 
-impl TableFile {
+impl DatabaseFile {
     fn open(disk: &dyn Disk) -> io::Result<Self> {
-        let read = Progress { bytes: 0, told: Instant::now() };
+        let read = Progress { bytes: 0, logged_at: Instant::now() };
         Ok(Self { file: disk.open(PATH, false)?, read: Arc::new(Mutex::new(read)) })
     }
 }
 
-impl ReadAt for TableFile {
+impl ReadAt for DatabaseFile {
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read_at(offset, out)?;
         let mut read = self.read.lock();
         read.bytes += out.len() as u64;
-        if read.told.elapsed() > TELL_EVERY {
-            read.told = Instant::now();
+        if read.logged_at.elapsed() > PROGRESS_INTERVAL {
+            read.logged_at = Instant::now();
             let (read, all) = (read.bytes >> 20, self.file.len()? >> 20);
             tracing::info!("Reading etcd's data: {read} of {all} MiB");
         }
@@ -54,19 +54,21 @@ impl ReadAt for TableFile {
     }
 }
 
-pub struct EtcdTable(Reader<TableFile>);
+pub struct EtcdDatabase(Reader<DatabaseFile>);
 
-impl EtcdTable {
+impl EtcdDatabase {
     pub fn open(disk: &dyn Disk) -> io::Result<Self> {
-        let table = TableFile::open(disk).and_then(Reader::open);
-        table.map(Self).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => incomplete(format_args!("etcd's table {PATH} is missing")),
-            io::ErrorKind::InvalidData => incomplete(format_args!("etcd's table {PATH} is damaged: {error}")),
+        let database = DatabaseFile::open(disk).and_then(Reader::open);
+        database.map(Self).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => incomplete(format_args!("etcd's database {PATH} is missing")),
+            io::ErrorKind::InvalidData => {
+                incomplete(format_args!("etcd's database {PATH} is corrupt: {error}"))
+            }
             _ => error,
         })
     }
 
-    pub fn file(&self) -> &TableFile {
+    pub fn file(&self) -> &DatabaseFile {
         self.0.file()
     }
 
@@ -80,7 +82,7 @@ impl EtcdTable {
         Ok(items)
     }
 
-    /// The last entry that the table has. In versions before 3.5, some entries after it may be in the table,
+    /// The last entry that the database has. In versions before 3.5, some entries after it may be in the database,
     /// too. Applying those again has no effect.
     pub fn applied(&self) -> io::Result<LogIndex> {
         let index = self.items("meta")?.remove(b"consistent_index".as_slice());

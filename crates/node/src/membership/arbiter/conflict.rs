@@ -9,7 +9,7 @@ use super::report::count_voters;
 use super::rivals::Rivals;
 use super::{Report, State};
 
-/// `fence` and `earlier` name the other side if it does not answer now.
+/// `fence` and `earlier` name the other side if it does not respond now.
 pub fn describe(
     me: &Report,
     members: &[&Report],
@@ -32,7 +32,7 @@ pub fn describe(
         }));
     }
 
-    if let Some(earlier) = earlier.filter(|earlier| !rivals.answers(ClusterId(earlier.cluster))) {
+    if let Some(earlier) = earlier.filter(|earlier| !rivals.responds(ClusterId(earlier.cluster))) {
         let names = earlier.nodes.iter().map(|node| &node.name);
         let names: Vec<&String> = names.filter(|name| !sides.iter().any(|side| side.has(name))).collect();
         sides.push(Side {
@@ -65,7 +65,7 @@ fn branches<'a>(nodes: &[&'a Report]) -> (Vec<&'a Report>, Vec<&'a Report>) {
 }
 
 fn side(nodes: &[&Report]) -> Option<Side> {
-    // These logs have one history, so they can be compared. A table may lag behind its log after a crash.
+    // These logs have one history, so they can be compared. A database may lag behind its log after a crash.
     let mut nodes = nodes.to_vec();
     nodes.sort_by_key(|node| (std::cmp::Reverse(node.contents.last), &node.name));
     let newest = nodes.iter().max_by_key(|node| node.contents.revision)?;

@@ -10,18 +10,18 @@ use bellwether_base::advice::RESTORE_KEPT_DATA;
 use bellwether_base::proto::data::Departure;
 use bellwether_base::types::ClusterId;
 
-use super::planted::{Mistake, is_made};
+use super::planted::{PlantedBug, is_planted};
 use super::{Arbiter, Link, Report, State};
-use crate::membership::bootstrap::decide::{self, Answer, Me, NoAnswer, Step};
-use crate::membership::bootstrap::founding::FoundingSet;
+use crate::membership::bootstrap::decide::{self, LocalState, NoResponse, PeerResponse, Step};
+use crate::membership::bootstrap::founding::InitialCluster;
 
 /// The time in which a running cluster calls a member whose port has just opened: a redial and a few heartbeats.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time in which a running node asks all addresses in its settings at least twice.
 const INVITATION_TIMEOUT: Duration = Duration::from_millis(1500);
 
-pub struct Newcomer {
-    pub me: Me,
+pub struct EmptyNode {
+    pub me: LocalState,
     /// The way in which this directory has left its last cluster.
     pub departure: Option<Departure>,
     /// The subdirectories in which it keeps the data of former members.
@@ -31,12 +31,12 @@ pub struct Newcomer {
     pub uptime: Duration,
 }
 
-/// What a newcomer has found at one address.
+/// The result of a hello to one address.
 #[derive(Clone)]
-pub struct Found {
+pub struct ProbeResult {
     pub url: String,
     pub link: Link,
-    pub answer: Result<Answer, NoAnswer>,
+    pub response: Result<PeerResponse, NoResponse>,
     /// Present if the node there has a cluster.
     pub report: Option<Report>,
     pub kept: Vec<String>,
@@ -44,33 +44,34 @@ pub struct Found {
 
 impl Arbiter {
     /// Decides for a node without a cluster.
-    pub fn on_search(newcomer: &Newcomer, found: &[Found]) -> Step {
-        let Newcomer { me, departure, .. } = newcomer;
+    pub fn on_search(empty_node: &EmptyNode, found: &[ProbeResult]) -> Step {
+        let EmptyNode { me, departure, .. } = empty_node;
         let is_target =
-            |it: &&Found| departure.as_ref().is_some_and(|departure| departure.urls.contains(&it.url));
-        let peers = answers(found.iter().filter(|it| it.link.is_in_settings));
+            |it: &&ProbeResult| departure.as_ref().is_some_and(|departure| departure.urls.contains(&it.url));
+        let peers = responses(found.iter().filter(|it| it.link.is_in_settings));
 
         // The initial members may have begun a moment before this node.
-        let recorded = me.recorded.as_ref().map(FoundingSet::cluster);
+        let recorded = me.recorded.as_ref().map(InitialCluster::cluster);
         if found.iter().any(|it| it.report.as_ref().is_some_and(|report| Some(report.cluster) == recorded)) {
             return decide::decide(me, &peers);
         }
 
-        let is_candidate = |it: &&Found| {
+        let is_candidate = |it: &&ProbeResult| {
             let Some(report) = &it.report else { return false };
             let knows_me = it.link.called_as.is_some_and(|id| report.members.get(&id) == Some(&me.name));
             let is_avoided = departure.as_ref().is_some_and(|departure| departure.avoids == report.cluster.0);
-            let is_linked =
-                it.link.is_in_settings || is_target(it) || (knows_me && !is_made(Mistake::CallersIgnored));
+            let is_linked = it.link.is_in_settings
+                || is_target(it)
+                || (knows_me && !is_planted(PlantedBug::CallersIgnored));
             is_linked && !is_avoided && !me.refused.contains(&report.cluster)
         };
-        let mut candidates: Vec<&Found> = found.iter().filter(is_candidate).collect();
+        let mut candidates: Vec<&ProbeResult> = found.iter().filter(is_candidate).collect();
         if candidates.iter().any(is_target) {
             let chosen: Vec<ClusterId> =
                 candidates.iter().copied().filter(is_target).filter_map(cluster_of).collect();
             candidates.retain(|it| cluster_of(it).is_some_and(|cluster| chosen.contains(&cluster)));
         } else if let Some(target) =
-            found.iter().filter(is_target).find(|it| it.answer.is_err() || it.report.is_some())
+            found.iter().filter(is_target).find(|it| it.response.is_err() || it.report.is_some())
         {
             return Step::Wait(format!(
                 "waiting for the cluster at {}, which this node is to join. If that is gone for good, start this node with another DATA_DIR",
@@ -78,77 +79,83 @@ impl Arbiter {
             ));
         }
         if !candidates.is_empty() {
-            return join(newcomer, candidates);
+            return join(empty_node, candidates);
         }
 
-        obstacle(newcomer, found).map_or_else(|| decide::decide(me, &peers), Step::Wait)
+        obstacle(empty_node, found).map_or_else(|| decide::decide(me, &peers), Step::Wait)
     }
 }
 
-fn cluster_of(found: &Found) -> Option<ClusterId> {
+fn cluster_of(found: &ProbeResult) -> Option<ClusterId> {
     found.report.as_ref().map(|report| report.cluster)
 }
 
-fn answers<'a>(found: impl Iterator<Item = &'a Found>) -> Vec<(String, Result<Answer, NoAnswer>)> {
-    found.map(|it| (it.url.clone(), it.answer.clone())).collect()
+fn responses<'a>(
+    found: impl Iterator<Item = &'a ProbeResult>,
+) -> Vec<(String, Result<PeerResponse, NoResponse>)> {
+    found.map(|it| (it.url.clone(), it.response.clone())).collect()
 }
 
-fn join(newcomer: &Newcomer, mut candidates: Vec<&Found>) -> Step {
+fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>) -> Step {
     // Clusters that have met have decided among themselves which one serves.
     let is_serving =
-        |it: &&Found| it.report.as_ref().is_some_and(|report| report.stance.state == State::Serving);
+        |it: &&ProbeResult| it.report.as_ref().is_some_and(|report| report.stance.state == State::Serving);
     if candidates.iter().any(is_serving) {
         candidates.retain(is_serving);
     }
     // Only two entries of `PEERS` for one node are a mistake.
-    let member_of = |it: &Found| it.report.as_ref().map(|report| (report.cluster, report.member));
+    let member_of = |it: &ProbeResult| it.report.as_ref().map(|report| (report.cluster, report.member));
     candidates.sort_by_key(|it| (member_of(it), !it.link.is_in_settings));
     candidates.dedup_by(|later, first| member_of(later) == member_of(first) && !later.link.is_in_settings);
 
     // A restore forgets the members, but two nodes that have each other in their settings are meant to be together.
-    let is_restored = |it: &Found| it.report.as_ref().is_some_and(|report| report.contents.backup.is_some());
+    let is_restored =
+        |it: &ProbeResult| it.report.as_ref().is_some_and(|report| report.contents.backup.is_some());
     let awaits_invitation =
-        candidates.iter().any(|it| is_restored(it)) && newcomer.uptime < INVITATION_TIMEOUT;
+        candidates.iter().any(|it| is_restored(it)) && empty_node.uptime < INVITATION_TIMEOUT;
     let is_invited = candidates
         .iter()
         .any(|it| is_restored(it) && it.link.is_in_its_settings && it.link.called_as.is_none());
 
-    let may_be_new = newcomer.me.may_be_new || newcomer.departure.is_some() || is_invited;
-    let step = decide::decide(&Me { may_be_new, ..newcomer.me.clone() }, &answers(candidates.into_iter()));
+    let may_be_new = empty_node.me.may_be_new || empty_node.departure.is_some() || is_invited;
+    let step = decide::decide(
+        &LocalState { may_be_new, ..empty_node.me.clone() },
+        &responses(candidates.into_iter()),
+    );
     if matches!(step, Step::Fail(_)) && awaits_invitation {
         return Step::Wait("starting".to_owned());
     }
-    assert!(!matches!(step, Step::Record { .. } | Step::Begin), "nobody bootstraps beside a cluster");
+    assert!(!matches!(step, Step::Record { .. } | Step::Bootstrap), "nobody bootstraps beside a cluster");
     step
 }
 
 /// The reason why this node must not bootstrap, although it has found no cluster to join.
-fn obstacle(newcomer: &Newcomer, found: &[Found]) -> Option<String> {
-    let own = newcomer.kept.last().map(|place| (&newcomer.me.name, place));
+fn obstacle(empty_node: &EmptyNode, found: &[ProbeResult]) -> Option<String> {
+    let own = empty_node.kept.last().map(|place| (&empty_node.me.name, place));
     let peers = found.iter().filter(|it| it.link.is_in_settings);
-    let mut others = peers.clone().filter_map(|it| Some((&it.answer.as_ref().ok()?.name, it.kept.last()?)));
+    let mut others = peers.clone().filter_map(|it| Some((&it.response.as_ref().ok()?.name, it.kept.last()?)));
     if let Some((name, place)) = own.or_else(|| others.next()) {
         return Some(format!(
             "waiting for a cluster to join: a new one would hide the data that {name} keeps in DATA_DIR/{place}. {RESTORE_KEPT_DATA}"
         ));
     }
 
-    let avoided = newcomer.departure.as_ref().map(|departure| ClusterId(departure.avoids));
+    let avoided = empty_node.departure.as_ref().map(|departure| ClusterId(departure.avoids));
     if let Some(peer) = peers.clone().find(|it| it.report.is_some() && cluster_of(it) == avoided) {
         return Some(format!("waiting: {} still belongs to the cluster that this node has left", peer.url));
     }
 
     // A node with peers asks them anyway.
-    if peers.count() > 0 || newcomer.me.recorded.is_some() {
+    if peers.count() > 0 || empty_node.me.recorded.is_some() {
         return None;
     }
-    // One that only this machine reaches should start at once.
-    let may_be_called = newcomer.is_exposed && newcomer.uptime < CALL_TIMEOUT;
+    // A node that only this machine can reach should start at once.
+    let may_be_called = empty_node.is_exposed && empty_node.uptime < CALL_TIMEOUT;
     found.iter().find_map(expects_another).or_else(|| may_be_called.then(|| "starting".to_owned()))
 }
 
 /// Explains why a cluster with data calls this address, if it does so without knowing this node's name.
-fn expects_another(found: &Found) -> Option<String> {
+fn expects_another(found: &ProbeResult) -> Option<String> {
     let caller =
         found.report.as_ref().filter(|it| it.contents.has_data && found.link.is_configured_by(it))?;
     let (name, url) = (&caller.name, &found.url);

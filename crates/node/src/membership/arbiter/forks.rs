@@ -1,9 +1,9 @@
-//! Finds members of one cluster whose histories have forked, because a directory was put back to an earlier state.
+//! Finds members of one cluster whose histories have forked, because a directory was rolled back to an earlier state.
 //!
 //! Such a node has forgotten votes and acknowledgements, so Raft cannot be trusted between it and a *witness*, a
 //! member that knows of its later state. Neither can terms decide, because each branch counts its own. Instead:
 //!
-//! - If the cluster works without the copy, the copy stops for good, and rejoins with an empty directory.
+//! - If the cluster works without the copy, the copy stops permanently, and rejoins with an empty directory.
 //! - If the copy already works in a quorum, or a quorum was rolled back and only learners know better, the quorum
 //!   continues. It *overrules* the witness, which is left behind with its data.
 //! - Otherwise the copy is fenced off from consensus, until more members answer or an operator chooses.
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bellwether_base::proto::data::{Fence, Witness};
 use bellwether_base::types::MemberId;
 
-use super::planted::{Mistake, is_made};
+use super::planted::{PlantedBug, is_planted};
 use super::{Overlap, Report, State};
 
 pub enum History {
@@ -25,12 +25,12 @@ pub enum History {
         overrules: BTreeSet<MemberId>,
     },
     Forked(Fence),
-    /// The cluster works without this copy. The text is the proof that it is one.
+    /// The cluster works without this copy. The string is the proof that it is one.
     Superseded(String),
     Removed,
 }
 
-/// `members` are the other nodes of this cluster that have answered, and `fence` is the last decision.
+/// `members` are the other nodes of this cluster that have responded, and `fence` is the last decision.
 pub fn evaluate(
     me: &Report,
     members: &[&Report],
@@ -57,7 +57,7 @@ pub fn evaluate(
     let (overruled, witnesses): (Vec<_>, Vec<_>) =
         witnesses(me, members, fence, refusals).into_iter().partition(|it| is_overruled(it, me, members));
     let Some(first) = witnesses.first() else { return History::Current { overrules: ids(&overruled) } };
-    if is_made(Mistake::AnyWitnessWins) {
+    if is_planted(PlantedBug::AnyWitnessWins) {
         return History::Superseded(first.why.clone());
     }
 
@@ -95,7 +95,7 @@ fn quorum_with_other_history(me: &Report, members: &[&Report]) -> Option<Vec<Wit
         );
         witness(it, why)
     };
-    (is_left_behind && !is_made(Mistake::LogsIgnored)).then(|| others.iter().map(explain).collect())
+    (is_left_behind && !is_planted(PlantedBug::LogsIgnored)).then(|| others.iter().map(explain).collect())
 }
 
 /// The proof that `suspect` runs on an older copy of its directory, if `witness` has one.
@@ -114,7 +114,7 @@ pub fn objection(witness: &Report, suspect: &Report) -> Option<String> {
             suspect.name
         ));
     }
-    (boot.has_lost_entries_of(known) && !is_made(Mistake::AppliedIgnored)).then(|| {
+    (boot.has_lost_entries_of(known) && !is_planted(PlantedBug::AppliedIgnored)).then(|| {
         format!(
             "the log of {} ends at entry {}, but it acknowledged entry {} to {name}: this directory is a copy that was made while the node ran, or its disk lost synced data",
             suspect.name, boot.log_end.unwrap_or_default(), known.applied
@@ -167,19 +167,18 @@ fn has_outgrown(member: &Report, me: &Report) -> Option<String> {
 /// applied less stays out.
 fn blocks_election(member: &Report, me: &Report, members: &[&Report]) -> Option<String> {
     let is_ahead = (member.contents.applied, member.member) > (me.contents.applied, me.member);
-    let is_sound = |it: &&&Report| it.is_voter() && !it.is_fenced() && objection(me, it).is_none();
-    let allies = members.iter().filter(is_sound).filter(|it| it.overlap != Overlap::Contradicts).count();
+    let is_healthy = |it: &&&Report| it.is_voter() && !it.is_fenced() && objection(me, it).is_none();
+    let allies = members.iter().filter(is_healthy).filter(|it| it.overlap != Overlap::Contradicts).count();
     // A member that this node knows to be a copy is fenced by that objection, however much it has applied.
     let is_rival = member.is_voter() && objection(me, member).is_none();
     let is_blocked = member.overlap == Overlap::Contradicts && is_rival && is_ahead;
-    (is_blocked && me.leader.is_none() && allies + 1 < me.majority() && !is_made(Mistake::LogsIgnored)).then(
-        || {
+    (is_blocked && me.leader.is_none() && allies + 1 < me.majority() && !is_planted(PlantedBug::LogsIgnored))
+        .then(|| {
             format!(
                 "{} has applied other log entries than {}: a directory was put back to an older one",
                 member.name, me.name
             )
-        },
-    )
+        })
 }
 
 fn witness(member: &Report, why: String) -> Witness {

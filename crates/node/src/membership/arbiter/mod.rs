@@ -33,18 +33,19 @@ use bellwether_base::proto::data::{Departure, Fence, Yield};
 use bellwether_base::types::{ClusterId, MemberId};
 use bellwether_doctor::Conflict;
 
-pub use self::empty::{Found, Newcomer};
+pub use self::empty::{EmptyNode, ProbeResult};
 use self::forks::History;
-use self::planted::{Mistake, is_made};
+use self::planted::{PlantedBug, is_planted};
 pub use self::report::{Contents, Link, Overlap, Report, Round, Stance, State};
 use self::rivals::{Contest, Rivals};
 
-/// The time for which a node that is about to serve waits for another one to notice it and give way. That is longer
-/// than a round of questions in which some peer is silent.
+/// The time for which a node that is about to serve waits for another one to notice it and yield. That is longer
+/// than a round of hellos in which some peer is silent.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for which an undecided conflict outlasts the silence of the other side, so that a restart decides nothing.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time after a bootstrap in which every running node that has this node's address calls it, even on a busy machine.
+/// The time after a bootstrap in which every running node that has this node's address calls it, even on a busy
+/// machine.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The decisions that a restart must not undo, because the other side may be down then.
@@ -57,7 +58,7 @@ pub struct Record {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Serve,
-    /// Serve as soon as another node has given way.
+    /// Serve as soon as another node has yielded.
     Wait,
     /// Refuse clients, but take part in consensus.
     Hold,
@@ -65,9 +66,9 @@ pub enum Action {
     Fence,
     /// Leave this cluster, and start again without its data.
     Depart(Departure),
-    /// Stop for good, for this reason. The cluster works without this copy of a member's directory.
+    /// Stop permanently, for this reason. The cluster works without this copy of a member's directory.
     Refuse(String),
-    /// Stop for good, because an operator has removed this member.
+    /// Stop permanently, because an operator has removed this member.
     Remove,
 }
 
@@ -82,7 +83,7 @@ pub struct Decision {
 pub struct Arbiter {
     stance: Stance,
     record: Record,
-    /// The rival for which this node is held without having yielded, and the time at which it last answered.
+    /// The rival for which this node is held without having yielded, and the time at which it last responded.
     undecided: Option<(Yield, Instant)>,
     waiting_since: Option<Instant>,
     /// The time at which this boot has bootstrapped or joined its cluster.
@@ -177,14 +178,14 @@ impl Arbiter {
         let others_serve = members.iter().any(|it| it.stance.state == State::Serving && it.leader.is_some());
         let is_serving = me.stance.state == State::Serving;
 
-        // A rival that no longer answers may only be restarting. It is gone when something else answers for it.
+        // A rival that no longer responds may only be restarting. It is gone when something else responds for it.
         self.record.yields.take_if(|rival| rivals.is_gone(rival, round));
         self.undecided
             .take_if(|(rival, seen)| now >= *seen + SILENCE_TIMEOUT || rivals.is_gone(rival, round));
 
         match rivals.contest(round.may_be_new) {
             Contest::Depart(departure) => return Action::Depart(departure),
-            Contest::Yield(rival) if !is_made(Mistake::YieldForgotten) => {
+            Contest::Yield(rival) if !is_planted(PlantedBug::YieldForgotten) => {
                 self.record.yields = Some(rival);
                 return Action::Hold;
             }
@@ -195,20 +196,20 @@ impl Arbiter {
             Contest::Win => {}
         }
 
-        // This node beats all rivals that answer.
-        self.record.yields.take_if(|rival| others_serve || rivals.answers(ClusterId(rival.cluster)));
-        self.undecided.take_if(|(rival, _)| rivals.answers(ClusterId(rival.cluster)));
+        // This node beats all rivals that respond.
+        self.record.yields.take_if(|rival| others_serve || rivals.responds(ClusterId(rival.cluster)));
+        self.undecided.take_if(|(rival, _)| rivals.responds(ClusterId(rival.cluster)));
         let member_yields = !is_serving && !others_serve && rivals.absent_winner().is_some();
         if self.record.yields.is_some() || self.undecided.is_some() || member_yields {
             return Action::Hold;
         }
-        if is_serving || is_made(Mistake::WinnerDoesNotWait) {
+        if is_serving || is_planted(PlantedBug::WinnerDoesNotWait) {
             return Action::Serve;
         }
 
-        let is_patient = now < *self.waiting_since.get_or_insert(now) + NOTICE_TIMEOUT;
-        let awaits_rival = !others_serve && rivals.may_acknowledge(is_patient);
-        let awaits_copy = is_patient && forks::has_unfenced_copy(me, members);
+        let is_within_timeout = now < *self.waiting_since.get_or_insert(now) + NOTICE_TIMEOUT;
+        let awaits_rival = !others_serve && rivals.may_acknowledge(is_within_timeout);
+        let awaits_copy = is_within_timeout && forks::has_unfenced_copy(me, members);
         if awaits_rival || awaits_copy { Action::Wait } else { Action::Serve }
     }
 

@@ -1,12 +1,12 @@
 //! Mistakes that `explore` plants, one at a time, to prove that it notices the violation of each rule.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mistake {
+pub enum PlantedBug {
     /// Two clusters serve if nothing decides between them.
     TieIgnored,
     /// The winner serves before the loser has stopped.
     WinnerDoesNotWait,
-    /// A restart forgets that the node has given way.
+    /// A restart forgets that the node has yielded.
     YieldForgotten,
     /// An emptied node bootstraps although its old cluster calls it.
     CallersIgnored,
@@ -22,15 +22,15 @@ pub enum Mistake {
 
 #[cfg(test)]
 thread_local! {
-    pub static MADE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+    pub static PLANTED: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
 }
 
 #[cfg(test)]
-pub fn is_made(mistake: Mistake) -> bool {
-    MADE.get() == Some(mistake)
+pub fn is_planted(mistake: PlantedBug) -> bool {
+    PLANTED.get() == Some(mistake)
 }
 
 #[cfg(not(test))]
-pub const fn is_made(_: Mistake) -> bool {
+pub const fn is_planted(_: PlantedBug) -> bool {
     false
 }

@@ -1,4 +1,4 @@
-//! The evidence for a decision: what this node and its peers say about themselves.
+//! The evidence for a decision: the reports of this node and its peers about themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub enum State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stance {
     pub state: State,
-    /// The cluster to which it has given way.
+    /// The cluster to which it has yielded.
     pub yields_to: Option<ClusterId>,
     /// The members that take it for a copy, although it works in a quorum.
     pub overrules: BTreeSet<MemberId>,
@@ -55,7 +55,7 @@ pub struct Contents {
 /// The relation of a member's log to the entries that this node has applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlap {
-    /// Or nothing is known.
+    /// The histories match, or nothing is known.
     SameHistory,
     /// It lacks one of them, but may only lag.
     Lacks,
@@ -145,7 +145,7 @@ impl Link {
 pub struct Round {
     /// Each node once, without this one.
     pub peers: Vec<(Report, Link)>,
-    /// The addresses at which nothing has answered.
+    /// The addresses at which nothing has responded.
     pub silent: BTreeMap<String, Link>,
     /// The members that have refused this boot as a copy, with their reasons.
     pub refusals: BTreeMap<MemberId, String>,

@@ -1,7 +1,7 @@
 //! Decides which of two clusters may serve, if their nodes are configured as one.
 //!
 //! Both sides compute the same [`rank`] from each other's reports, so they need no negotiation. The loser stops at
-//! once, and the winner starts only after that. A cluster that does not name the other one never gives way to it, so
+//! once, and the winner starts only after that. A cluster that does not name the other one never yields to it, so
 //! the cluster that names it decides alone ([`rank_unrelated`]).
 
 use std::cmp::Ordering;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bellwether_base::proto::data::{self as pb, Departure, Yield};
 use bellwether_base::types::{ClusterId, MemberId};
 
-use super::planted::{Mistake, is_made};
+use super::planted::{PlantedBug, is_planted};
 use super::report::count_voters;
 use super::{Link, Report, Round, State};
 
@@ -18,7 +18,7 @@ use super::{Link, Report, Round, State};
 #[derive(Clone, Debug)]
 pub struct Strength {
     cluster: ClusterId,
-    /// The voters that answer.
+    /// The voters that respond.
     size: usize,
     pub has_quorum: bool,
     pub is_serving: bool,
@@ -34,14 +34,14 @@ impl Strength {
         let (size, has_quorum) = count_voters(nodes);
         let has_quorum = has_quorum || nodes.iter().any(|it| it.stance.side_has_quorum && !it.is_fenced());
         let is_serving = has_quorum && nodes.iter().any(|it| it.stance.state == State::Serving);
-        // A cluster that serves has not given way, whatever a member that returns may remember.
+        // A cluster that serves has not yielded, whatever a member that returns may remember.
         let yielding = nodes.iter().filter(|it| it.is_voter() && !is_serving);
         Self {
             cluster: nodes[0].cluster,
             size: nodes.iter().map(|it| it.stance.side_size).fold(size, usize::max),
             has_quorum,
             is_serving,
-            has_data: nodes.iter().any(|it| it.contents.has_data) || is_made(Mistake::EmptinessIgnored),
+            has_data: nodes.iter().any(|it| it.contents.has_data) || is_planted(PlantedBug::EmptinessIgnored),
             has_writes: nodes.iter().any(|it| it.contents.has_writes),
             backup: nodes.iter().find_map(|it| it.contents.backup),
             yields_to: yielding.filter_map(|it| it.stance.yields_to).collect(),
@@ -57,7 +57,7 @@ impl Strength {
 /// `Greater` if `a` may serve, `Less` if `b` may, and `Equal` if the evidence does not decide.
 fn rank(a: &Strength, b: &Strength) -> Ordering {
     match (a.is_contained_in(b), b.is_contained_in(a)) {
-        // Either will do, so the one that disturbs fewer nodes and clients stays.
+        // Either will do, so the choice that disturbs fewer nodes and clients wins.
         (true, true) => return (a.size, a.is_serving, a.cluster).cmp(&(b.size, b.is_serving, b.cluster)),
         (true, false) => return Ordering::Less,
         (false, true) => return Ordering::Greater,
@@ -124,7 +124,7 @@ impl<'a> Rival<'a> {
             true => rank(own, &self.strength),
             false => rank_unrelated(own, &self.strength, has_just_started),
         };
-        if rank.is_eq() && is_made(Mistake::TieIgnored) { Ordering::Greater } else { rank }
+        if rank.is_eq() && is_planted(PlantedBug::TieIgnored) { Ordering::Greater } else { rank }
     }
 
     fn to_yield(&self) -> Yield {
@@ -153,8 +153,8 @@ fn calls_by_name(node: &Report, link: &Link, me: &Report) -> bool {
 /// Whether two clusters have members of the same names at other addresses. Then they are separate installations, in
 /// which a shared address and name are an accident. A restore may have moved to other machines, though.
 fn are_separate(me: &Report, node: &Report) -> bool {
-    let namesakes = me.urls.iter().filter(|(name, _)| **name != me.name && node.urls.contains_key(*name));
-    let are_equal: Vec<bool> = namesakes.map(|(name, url)| node.urls[name] == *url).collect();
+    let same_name = me.urls.iter().filter(|(name, _)| **name != me.name && node.urls.contains_key(*name));
+    let are_equal: Vec<bool> = same_name.map(|(name, url)| node.urls[name] == *url).collect();
     me.contents.backup.is_none() && !are_equal.is_empty() && !are_equal.contains(&true)
 }
 
@@ -172,18 +172,18 @@ fn is_stand_in(me: &Report, node: &Report, link: &Link, is_new: bool) -> bool {
 }
 
 pub enum Contest {
-    /// Against all rivals that answer, of which there may be none.
+    /// This cluster outranks all rivals that respond, of which there may be none.
     Win,
-    /// This rival wins for now, or nothing decides.
+    /// This rival wins for now, or the evidence does not decide.
     Hold(Yield),
-    /// This rival has a quorum, and would win even if all members of this node's cluster answered.
+    /// This rival has a quorum, and would win even if all members of this node's cluster responded.
     Yield(Yield),
     /// A rival serves all that this node has.
     Depart(Departure),
 }
 
 pub struct Rivals<'a> {
-    /// This node, and then the other members that answer.
+    /// This node, and then the other members that respond.
     own: Vec<&'a Report>,
     strength: Strength,
     /// The strongest comes first.
@@ -197,7 +197,7 @@ impl<'a> Rivals<'a> {
         for (peer, link) in round.peers.iter().filter(|(peer, _)| peer.cluster != me.cluster) {
             let is_caller = calls_by_name(peer, link, me) && !are_separate(me, peer);
             let is_called = is_caller || is_stand_in(me, peer, link, is_new);
-            if link.is_configured() || (is_called && !is_made(Mistake::CallersIgnored)) {
+            if link.is_configured() || (is_called && !is_planted(PlantedBug::CallersIgnored)) {
                 let link = Link { called_as: link.called_as.filter(|_| is_caller), ..*link };
                 clusters.entry(peer.cluster).or_default().push((peer, link));
             }
@@ -262,26 +262,26 @@ impl<'a> Rivals<'a> {
         let is_silent = |node: &pb::Rival| {
             round.silent.get(&node.url).is_some_and(|link| link.is_configured() || node.called_as != 0)
         };
-        !self.answers(ClusterId(earlier.cluster)) && !earlier.nodes.iter().any(is_silent)
+        !self.responds(ClusterId(earlier.cluster)) && !earlier.nodes.iter().any(is_silent)
     }
 
-    pub fn answers(&self, cluster: ClusterId) -> bool {
+    pub fn responds(&self, cluster: ClusterId) -> bool {
         self.all.iter().any(|rival| rival.strength.cluster == cluster)
     }
 
-    /// A cluster that does not answer this node, and to which another voter has given way.
+    /// A cluster that does not respond to this node, and to which another voter has yielded.
     pub fn absent_winner(&self) -> Option<ClusterId> {
         let voters = self.own[1..].iter().filter(|it| it.is_voter());
-        voters.filter_map(|it| it.stance.yields_to).find(|cluster| !self.answers(*cluster))
+        voters.filter_map(|it| it.stance.yields_to).find(|cluster| !self.responds(*cluster))
     }
 
     /// Whether a rival could acknowledge a write now. One that has not noticed this node may never do so, and
-    /// counts only while this node `is_patient`.
-    pub fn may_acknowledge(&self, is_patient: bool) -> bool {
+    /// counts only while this node `is_within_timeout`.
+    pub fn may_acknowledge(&self, is_within_timeout: bool) -> bool {
         self.all.iter().any(|rival| {
             let is_open =
                 rival.nodes.iter().any(|it| matches!(it.stance.state, State::Serving | State::Checking));
-            is_open && rival.strength.has_quorum && (rival.is_aware || is_patient)
+            is_open && rival.strength.has_quorum && (rival.is_aware || is_within_timeout)
         })
     }
 }

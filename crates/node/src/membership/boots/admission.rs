@@ -1,4 +1,4 @@
-//! Decides whether another member's boot is let in. `register` is the side that asks.
+//! Decides whether another member's boot is admitted. `register` is the requesting side.
 //!
 //! A boot is refused as a copy on any of three proofs:
 //!
@@ -6,7 +6,7 @@
 //! - another boot of the same directory is alive at the member's address;
 //! - its log ends before an entry that the member has applied, or has acknowledged to this node as its leader.
 //!
-//! All checks come before the boot is written down, so a refusal changes nothing here. It only keeps the copy away
+//! All checks come before the boot is recorded, so a refusal changes nothing here. It only keeps the copy away
 //! from this node: the copy's arbiter decides what follows from it.
 
 use std::time::Duration;
@@ -23,18 +23,18 @@ use super::register::Registration;
 use super::{BootRecord, Verdict};
 use crate::membership::discovery::hello::log_id;
 
-/// An older version does not ask before it registers. If another member refuses it, it ends within this time, and
-/// that cancels its call to this node before the run is written down.
-const OLDER_VERSION_ENDS: Duration = Duration::from_millis(700);
+/// An older version registers without asking first. If another member refuses it, it exits within this time, which
+/// cancels its call to this node before the boot is recorded.
+const OLDER_VERSION_EXIT_DELAY: Duration = Duration::from_millis(700);
 
 impl Registration {
-    /// Refuses a message of a boot that is a copy, and writes any other boot down.
+    /// Refuses a message from a boot of a copied directory, and records any other boot.
     pub async fn admit_boot(&self, from: MemberId, boot: BootRecord) -> Result<(), Status> {
         if !self.check_boot(from, &boot).await? {
             return Ok(());
         }
         if boot.run.starts > 1 && boot.ancestors.is_empty() && boot.first_term == 0 {
-            tokio::time::sleep(OLDER_VERSION_ENDS).await;
+            tokio::time::sleep(OLDER_VERSION_EXIT_DELAY).await;
         }
         if let Some(log_end) = boot.log_end {
             self.guard.note_start(&self.consensus, log_end);
@@ -42,19 +42,19 @@ impl Registration {
         let written = self.learn([(from, boot.clone())]).await;
         written.map_err(|error| Status::internal(error.to_string()))?;
 
-        // Another boot may have been written down while this one was checked.
+        // Another boot may have been recorded while this one was checked.
         self.classify(from, &boot).map(drop)
     }
 
-    /// Returns whether a boot that may be let in is new to this node.
+    /// Fails unless the boot may be admitted, and returns whether it is new to this node.
     async fn check_boot(&self, from: MemberId, boot: &BootRecord) -> Result<bool, Status> {
         match self.classify(from, boot) {
             Ok(false) => Ok(false),
-            Ok(true) => match self.other_run(from, boot.run).await {
+            Ok(true) => match self.other_boot(from, boot.run).await {
                 Some(other) => Err(self.copied(from, boot.run, other)),
                 None => Ok(true),
             },
-            // An older version ends at any refusal, so a single witness would stop a quorum.
+            // An older version exits at any refusal, so a single witness would stop a quorum.
             Err(refused) if boot.log_end.is_none() && self.is_in_another_quorum(from).await => {
                 Err(refusal(RefusalKind::NotReady, refused.message().to_owned()))
             }
@@ -79,14 +79,13 @@ impl Registration {
         self.local.ask(&url).await.is_some_and(|hello| hello.member == Some(member) && hello.leader.is_some())
     }
 
-    /// Another run of the member's directory that is alive at the address where the
-    /// member belongs.
-    async fn other_run(&self, member: MemberId, run: pb::Run) -> Option<pb::Run> {
+    /// Returns another boot of the member's directory, if one is running at the member's address.
+    async fn other_boot(&self, member: MemberId, run: pb::Run) -> Option<pb::Run> {
         let hello = self.local.ask(&self.consensus.peer(member)?.url()).await?;
         (hello.member == Some(member) && hello.run != run).then_some(hello.run)
     }
 
-    /// Refuses a run; a copy that asks again and again is told each time, the log is not.
+    /// Builds the refusal for a copy. The copy gets it on every retry, but the log line is rate-limited.
     fn copied(&self, member: MemberId, run: pb::Run, known: pb::Run) -> Status {
         if self.boots.may_raise_alarm() {
             tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
@@ -110,7 +109,7 @@ impl Registration {
         refusal(RefusalKind::CopiedDirectory, why)
     }
 
-    /// Answers a member that asks whether it could register, or that takes its registration back.
+    /// Handles a member's request to check whether it could register, or to withdraw its registration.
     pub async fn check_peer_start(
         &self,
         from: MemberId,
@@ -147,14 +146,14 @@ impl Registration {
         Ok(())
     }
 
-    /// Answers a member that has started.
+    /// Handles the registration of a member that has booted.
     pub async fn register(
         &self,
         from: MemberId,
         last: BootRecord,
         request: &pb::RegisterRequest,
     ) -> Result<pb::RegisterReply, Status> {
-        // An older version does not ask first, so its log is checked before its run is written down.
+        // An older version does not ask first, so its log is checked before its boot is recorded.
         self.check_log(from, request)?;
         self.admit_boot(from, last).await?;
         self.versions.note(from, Version::from_message(request.version.clone()));

@@ -1,4 +1,4 @@
-//! Tells a copied directory from the original, by the descent of its boots.
+//! Distinguishes a copied directory from the original by the ancestry of its boots.
 //!
 //! Each start of a directory is a *boot* (a `Run` on the wire), with a count and a random nonce. The directory
 //! remembers the nonces of its earlier boots, and every member remembers the last boot of every other. A new boot is
@@ -11,13 +11,13 @@
 //!           3:x - 4:y - 5:z       a copy from boot 2, which never had c
 //! ```
 //!
-//! If the known boot is older than all ancestors, only the counts can be compared. So it is with older versions, which
-//! name no ancestors.
+//! If the known boot is older than all ancestors, only the counts can be compared. The same holds for older versions,
+//! which report no ancestors.
 //!
 //! A copy that was made while its node ran descends from the known boot. It is exposed by its log instead, which ends
 //! before an entry that the member has reported as applied.
 //!
-//! With its boot, a member reports its addresses for clients, which can change only with another start. So every
+//! With its boot, a member reports its addresses for clients, which can change only with another boot. So every
 //! node knows them, also those of a member that is down.
 //!
 //! `register` reports this node's boot to the other members, and `admission` checks theirs.
@@ -44,23 +44,23 @@ use bellwether_base::types::{LogIndex, MemberId, Term};
 use crate::membership::directory::identity::MAX_BOOTS_KEPT;
 
 /// Rate-limits the log line, because a rejected copy retries several times a second.
-const ALARM_PAUSE: Duration = Duration::from_secs(10);
+const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A member's last run, and what the member said about itself in it.
+/// A member's last boot, and what the member reported about itself during it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BootRecord {
     pub run: Run,
-    /// The nonces of the runs directly before it, oldest first.
+    /// The nonces of the boots directly before it, oldest first.
     pub ancestors: Vec<u64>,
-    /// The term of the member's vote when the run began, or 0 if that is not known.
+    /// The term of the member's vote when the boot began, or 0 if that is not known.
     pub first_term: Term,
-    /// The index of the member's last log entry when the run began, if that is known.
+    /// The index of the member's last log entry when the boot began, if that is known.
     pub log_end: Option<LogIndex>,
-    /// The last entry that the member has reported as applied during the run. It can never lose that entry.
+    /// The last entry that the member has reported as applied during the boot. It can never lose that entry.
     pub applied: LogIndex,
     /// Empty if clients and members use the same address.
     pub client_urls: Vec<String>,
-    /// The member's address for other members when this was written down, or empty.
+    /// The member's address for other members when this was recorded, or empty.
     pub url: String,
 }
 
@@ -70,7 +70,7 @@ fn bounded(ancestors: &[u64]) -> Vec<u64> {
 }
 
 impl BootRecord {
-    /// The run in which a member has sent this message.
+    /// The boot in which a member has sent this message.
     pub fn of_sender(header: &Header) -> Self {
         Self {
             run: header.run.unwrap_or_default(),
@@ -125,8 +125,8 @@ impl BootRecord {
         self.run != old.run && is_shorter && !is_planted(Bug::HigherCountPasses)
     }
 
-    /// Whether this says more than `old`. An older version writes a run down without its details.
-    fn is_news_after(&self, old: &Self) -> bool {
+    /// Whether this record supersedes `old`. An older version records a boot without its details.
+    fn supersedes(&self, old: &Self) -> bool {
         let details =
             |run: &Self| [!run.client_urls.is_empty(), !run.ancestors.is_empty(), run.first_term > 0];
         let has_more = details(self).into_iter().zip(details(old)).any(|(new, old)| new && !old);
@@ -139,26 +139,26 @@ pub struct PeerBoots {
     /// Not held during a change, because every member's message reads it, and a sync may hang. Changes are jobs of
     /// `SmallFiles`, so they run one at a time.
     known: Mutex<BTreeMap<MemberId, BootRecord>>,
-    /// What each member has applied in its present run. It changes with every message, so it is written down only
+    /// The applied index of each member in its current boot. It changes with every message, so it is persisted only
     /// together with another change.
     applied: Mutex<BTreeMap<MemberId, (Run, Arc<AtomicU64>)>>,
-    /// For each member, the run that this process last wrote down, and what was known before it.
+    /// For each member, the boot that this process last recorded, and the record that it replaced.
     replaced: Mutex<BTreeMap<MemberId, (Run, Option<BootRecord>)>>,
-    /// Each member's last run that was withdrawn. A late message, or another member, may still name it.
+    /// Each member's last boot that was withdrawn. A late message, or another member, may still name it.
     withdrawn: Mutex<BTreeMap<MemberId, Run>>,
-    /// When a copy was last told of in the log.
+    /// The time at which a copy was last logged.
     alarmed: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The run that we know.
+    /// The boot that this node already knows.
     Known,
-    /// A run that we do not know yet: to be accepted when no other one is alive.
+    /// A new boot, which is accepted unless another boot of the member is running.
     Newer,
     /// A copy of the directory, or the original of a copy that took over.
     Copy { known: Run },
-    /// A copy that was made during the known run, after which the member applied this entry.
+    /// A copy that was made during the known boot, after which the member applied this entry.
     LostEntries { applied: LogIndex },
 }
 
@@ -174,14 +174,14 @@ impl PeerBoots {
         let known = self.known.lock().get(&member).cloned();
         match known.map(|known| self.with_applied(member, known)) {
             None => Verdict::Newer,
-            Some(known) if last.is_news_after(&known) => Verdict::Newer,
+            Some(known) if last.supersedes(&known) => Verdict::Newer,
             Some(known) if known.run == last.run => Verdict::Known,
             Some(known) if last.descends_from(known.run) => Verdict::LostEntries { applied: known.applied },
             Some(known) => Verdict::Copy { known: known.run },
         }
     }
 
-    /// The place for the last entry that a member applies during an accepted run. The caller only raises it.
+    /// The counter for the last index that a member applies during an accepted boot. The caller only raises it.
     pub fn applied_by(&self, member: MemberId, run: Run) -> Arc<AtomicU64> {
         let mut applied = self.applied.lock();
         let entry = applied.entry(member).or_default();
@@ -198,13 +198,13 @@ impl PeerBoots {
         BootRecord { applied: record.applied.max(live), ..record }
     }
 
-    /// Whether a member has applied more than is written down.
+    /// Whether a member has applied more than is recorded.
     pub fn has_unsaved(&self, member: MemberId) -> bool {
         let known = self.known.lock().get(&member).cloned();
         known.is_some_and(|known| known.applied < self.with_applied(member, known.clone()).applied)
     }
 
-    /// Writes down what the members have applied.
+    /// Persists the applied index of each member.
     pub fn save(&self) -> io::Result<()> {
         self.change(|_| {})
     }
@@ -212,14 +212,14 @@ impl PeerBoots {
     /// Returns true at most once per interval.
     pub fn may_raise_alarm(&self) -> bool {
         let mut alarmed = self.alarmed.lock();
-        let due = alarmed.is_none_or(|last| last.elapsed() >= ALARM_PAUSE);
+        let due = alarmed.is_none_or(|last| last.elapsed() >= ALARM_INTERVAL);
         if due {
             *alarmed = Some(Instant::now());
         }
         due
     }
 
-    /// Every member's last run that this node knows of.
+    /// Every member's last boot that this node knows of.
     pub fn all(&self) -> BTreeMap<MemberId, BootRecord> {
         let known = self.known.lock().clone();
         known.into_iter().map(|(member, record)| (member, self.with_applied(member, record))).collect()
@@ -230,12 +230,12 @@ impl PeerBoots {
         self.known.lock().iter().map(|(member, last)| (*member, last.client_urls.clone())).collect()
     }
 
-    /// Accepts those runs that descend from what is known; on disk when it returns.
+    /// Durably records those boots that descend from the known ones.
     pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, BootRecord)>) -> io::Result<()> {
         self.change(|known| {
             for (member, last) in runs {
                 let is_withdrawn = self.withdrawn.lock().get(&member) == Some(&last.run);
-                if is_withdrawn || known.get(&member).is_some_and(|old| !last.is_news_after(old)) {
+                if is_withdrawn || known.get(&member).is_some_and(|old| !last.supersedes(old)) {
                     continue;
                 }
 
@@ -248,7 +248,7 @@ impl PeerBoots {
         })
     }
 
-    /// Goes back to what was known before this run; on disk when it returns.
+    /// Durably reverts to the record from before this boot.
     pub fn withdraw(&self, member: MemberId, run: Run) -> io::Result<()> {
         self.change(|known| {
             self.withdrawn.lock().insert(member, run);
@@ -262,7 +262,7 @@ impl PeerBoots {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, BootRecord>)) -> io::Result<()> {
-        // Known once it is on disk: what only memory knows, a restart forgets.
+        // The change is published only once it is on disk, because a restart would otherwise forget it.
         let mut next = self.all();
         change(&mut next);
         if next == *self.known.lock() {
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_told_from_the_original_over_restarts() {
+    fn a_copy_is_detected_across_restarts() {
         let disk = FakeDisk::new();
         accept(&load(&disk), run(3, 1)).expect("accepted");
         let runs = load(&disk);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_a_running_node_is_told_by_its_log() {
+    fn a_copy_of_a_running_node_is_detected_by_its_log() {
         let disk = FakeDisk::new();
         let boots = load(&disk);
         accept(&boots, run(3, 30)).expect("accepted");
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_withdrawn_run_leaves_no_trace_and_takes_no_other_one_with_it() {
+    fn a_withdrawn_boot_leaves_no_trace_and_affects_no_other_boot() {
         let disk = FakeDisk::new();
         let (runs, copy) = (load(&disk), run(4, 40));
         accept(&runs, run(3, 30)).expect("accepted");
@@ -378,7 +378,7 @@ mod tests {
         let disk = FakeDisk::new();
         let at = |starts, url: &str| BootRecord { client_urls: vec![url.to_owned()], ..run(starts, 1) };
         let known = |runs: &PeerBoots| runs.client_urls().remove(&PEER).unwrap_or_default();
-        // An older version has written the run down without the addresses.
+        // An older version has recorded the boot without the addresses.
         accept(&load(&disk), run(3, 1)).expect("accepted");
         let runs = load(&disk);
         assert_eq!(runs.classify(PEER, &at(3, "http://a:1")), Verdict::Newer);

@@ -1,31 +1,31 @@
-//! A member that starts registers its run with every other member, before it votes or
+//! A member that starts registers its boot with every other member, before it votes or
 //! acknowledges anything.
 //!
-//! A directory that was put back to an older copy has forgotten votes and entries that its
-//! member acknowledged. Its run gives it away: a member that wrote down a later run refuses the
-//! copy. So the later run must be written down wherever it can be:
+//! A directory that was rolled back to an older copy has forgotten votes and entries that its member acknowledged. Its
+//! boot exposes it, because a member that has recorded a later boot refuses the copy. So each boot must be recorded on
+//! as many members as possible:
 //!
-//! 1. After its start a node asks all members at once whether they would accept it, and sends nothing else. The
-//!    question changes nothing. Otherwise a member that knows less would write down a copy that another one refuses,
+//! 1. After it boots, a node asks all members at once whether they would accept it, and sends nothing else. The
+//!    question changes nothing. Otherwise a member that knows less would record a copy that another one refuses,
 //!    and would then refuse the original.
-//! 2. Then it registers with all members at once ([`Registration::keep_registering`]). Until
-//!    that round is over it answers no member: a leader's entries and requests for votes wait.
-//!    Only the run in which the member came to be need not wait.
-//! 3. A member that could not be reached is asked again, and at the latest before this node answers
-//!    it ([`Registration::register_before_answering`]).
-//! 4. The reply names the last run of every member that the other one has written down, so a
-//!    node that was down when a member started hears of that start from anybody.
+//! 2. Then it registers with all members at once ([`Registration::keep_registering`]). Until that round is over it
+//!    responds to no member, so a leader's entries and vote requests wait. Only the boot in which the node became a
+//!    member need not wait.
+//! 3. A member that could not be reached is tried again, at the latest before this node responds to it
+//!    ([`Registration::register_before_answering`]).
+//! 4. The response lists the last boot of every member that the responder has recorded, so a node that was down when a
+//!    member restarted learns of that boot from any other member.
 //!
-//! A refusal goes to the `guard`, and this node registers and answers only while the guard has cleared it.
+//! A refusal goes to the `guard`, and this node registers and responds only while the guard has cleared it.
 //! `admission` is the other side of these calls.
 //!
-//! The leader may be a member that this node's log does not name yet: it joined while this node was down,
-//! or before this node was filled. Such a sender is looked for first (`addresses`).
+//! The leader may be a member that this node's log does not list yet, because it joined while this node was down, or
+//! before this node caught up. Such a sender is located first (`addresses`).
 //!
-//! Members that are down are not waited for: a majority can start without them. What remains
-//! undetected is a copy that meets only members that nobody has told of the later run.
+//! A boot does not wait for members that are down, so a majority can start without them. A copy therefore remains
+//! undetected if it meets only members that have never learned of the later boot.
 //!
-//! With its run a node tells where it is reached (`addresses`), and where its log ends.
+//! With its boot, a node reports its address (`addresses`) and the end of its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -55,66 +55,66 @@ use bellwether_store::Store;
 use bellwether_wal::{Log, Vote};
 
 use crate::membership::boots::{BootRecord, PeerBoots, Verdict};
-use crate::membership::bootstrap::decide::NoAnswer;
+use crate::membership::bootstrap::decide::NoResponse;
 use crate::membership::directory::identity::Identity;
 use crate::membership::discovery::addresses::{Locator, SenderPlace};
 use crate::membership::discovery::hello::{LocalNode, log_id_message};
 use crate::membership::discovery::refused;
 
-/// The time for which a start waits for a member that does not answer, on a LAN. A member calls back to see
-/// whether another run is alive, and syncs a file.
-const START_WAIT: Duration = Duration::from_millis(1500);
-/// The time between two looks whether that wait is over.
-const LOOK: Duration = Duration::from_millis(100);
-/// Between two attempts at members that did not answer.
-const AGAIN: Duration = Duration::from_secs(1);
-/// When the log says which members were not found, and what to do: others may still be starting.
-const TELL_AFTER: Duration = Duration::from_secs(5);
+/// The time for which a boot waits for a member that does not respond, on a LAN. A member calls back to see
+/// whether another boot is alive, and syncs a file.
+const REGISTER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The interval at which that timeout is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay before members that did not respond are tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before unreachable members are logged, because they may still be starting.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 const UNKNOWN_MEMBER: &str = "its address is not known yet";
 
-/// What a member knows of this run.
+/// The state of this boot's registration with one member.
 #[derive(Default)]
-struct Registered {
-    /// It has written the run down.
+struct PeerRegistration {
+    /// The member has recorded the boot.
     run: AtomicBool,
-    /// It reaches this node.
+    /// The member can reach this node.
     address: AtomicBool,
-    /// One call at a time.
+    /// Serializes the calls to the member.
     calling: tokio::sync::Mutex<()>,
 }
 
-/// Why a member does not know of this run.
-enum Unregistered {
-    /// Nobody answers at this URL, or somebody else.
-    NotThere(String),
+/// The reason why a registration has failed.
+enum RegisterError {
+    /// Nothing responds at this URL, or another node does.
+    Unreachable(String),
     Refused(String),
 }
 
-/// The members that know of this run.
+/// The members that know of this boot.
 #[derive(Default)]
 pub struct Progress {
-    members: Mutex<BTreeMap<MemberId, Arc<Registered>>>,
-    /// This member came to be in this run: no earlier one can have promised anything.
+    members: Mutex<BTreeMap<MemberId, Arc<PeerRegistration>>>,
+    /// The node became a member in this boot, so no earlier boot can have promised anything.
     is_first_run: bool,
-    /// The vote and the last entry with which this run began.
-    began_with: (Option<Vote>, Option<LogId>),
-    /// No member that could be asked would refuse this run.
+    /// The vote and the last entry with which this boot began.
+    initial_state: (Option<Vote>, Option<LogId>),
+    /// No member that could be asked would refuse this boot.
     checked: watch::Sender<bool>,
-    /// The time at which every member had been asked once to write the run down.
+    /// The time at which every member had been asked once to record the boot.
     all_asked: watch::Sender<Option<Instant>>,
-    /// Somebody has told this run where it is reached. What an earlier one was told may be over.
+    /// A member has told this boot the address at which it is reached. An address from an earlier boot may be stale.
     knows_own_address: AtomicBool,
 }
 
 impl Progress {
     pub fn new(is_first_run: bool, log: &Log) -> Self {
-        Self { is_first_run, began_with: (log.vote(), log.last_id()), ..Self::default() }
+        Self { is_first_run, initial_state: (log.vote(), log.last_id()), ..Self::default() }
     }
 
-    /// `None` for a sender that is no member as far as this node knows: there may be any number
-    /// of those. A leader that was removed a moment ago is still known here.
-    fn of(&self, member: MemberId, is_member: bool) -> Option<Arc<Registered>> {
+    /// Returns `None` for a sender that is not a known member, because their number is unbounded. A leader that was
+    /// removed a moment ago is still known here.
+    fn of(&self, member: MemberId, is_member: bool) -> Option<Arc<PeerRegistration>> {
         let mut members = self.members.lock();
         match is_member {
             true => Some(members.entry(member).or_default().clone()),
@@ -129,8 +129,8 @@ fn not_found(url: &str) -> String {
     )
 }
 
-/// The service that registers this run with the other members, and answers them when they do the same. Both
-/// sides are one service, because they share the knowledge of runs, addresses and versions.
+/// The service that registers this boot with the other members, and responds to them when they do the same. Both
+/// sides are one service, because they share the knowledge of boots, addresses and versions.
 pub struct Registration {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
@@ -145,7 +145,7 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Registers with all members, and again with those that did not answer, until all have.
+    /// Registers with all members, and again with those that did not respond, until all have.
     pub async fn keep_registering(self: Arc<Self>) {
         let began = Instant::now();
         let silent = self.check_start().await;
@@ -157,24 +157,24 @@ impl Registration {
         }
         self.progress.checked.send_replace(true);
 
-        let mut told = BTreeSet::new();
+        let mut warned = BTreeSet::new();
         loop {
             let members = self.consensus.view().members;
-            // The start has already waited for the silent ones.
+            // The boot has already waited for the silent ones.
             let (prompt, late): (Vec<_>, Vec<_>) =
                 self.others(&members).partition(|it| !silent.contains(&it.id));
             let ask = |member: &&MemberView| {
-                let not_there = not_found(&member.url);
+                let unreachable = not_found(&member.url);
                 // A timeout keeps the results so far.
                 let asked =
                     tokio::time::timeout(self.local.timing().introduction(), self.register_fully(member.id));
-                asked.map(|asked| asked.unwrap_or(Err(not_there)))
+                asked.map(|asked| asked.unwrap_or(Err(unreachable)))
             };
             let asking_prompt = async {
                 let mut asking = pin!(join_all(prompt.iter().map(ask)));
                 let in_time = tokio::select! { biased;
                     asked = &mut asking => Some(asked),
-                    () = self.patience() => None,
+                    () = self.response_timeout() => None,
                 };
                 // This node answers from now on. The calls to members that count as down go on.
                 self.progress.all_asked.send_modify(|at| *at = at.or(Some(Instant::now())));
@@ -185,7 +185,7 @@ impl Registration {
 
             let is_accepted = others.is_empty() || asked.iter().any(Result::is_ok);
             if is_accepted {
-                self.forget_old_runs().await;
+                self.prune_old_boots().await;
             }
             let is_found = !others.is_empty() || self.locator.locate_itself().await;
             // A node that comes back with an empty disk does not know the members yet.
@@ -194,23 +194,23 @@ impl Registration {
             }
             for (member, asked) in others.iter().zip(asked) {
                 if let Err(why) = asked
-                    && began.elapsed() > TELL_AFTER
+                    && began.elapsed() > WARN_AFTER
                     && self.guard.conflict().is_none()
-                    && told.insert(member.id)
+                    && warned.insert(member.id)
                 {
                     let why = match refused::ask(&self.local, &member.url).await {
-                        Err(NoAnswer::Refused(refusal)) => format!("{} {refusal}", member.url),
+                        Err(NoResponse::Refused(refusal)) => format!("{} {refusal}", member.url),
                         _ => why,
                     };
                     tracing::warn!("{}: {why}", member.name);
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn forget_old_runs(&self) {
-        if !self.local.identity.lock().has_old_runs() {
+    async fn prune_old_boots(&self) {
+        if !self.local.identity.lock().has_old_boots() {
             return;
         }
         let local = self.local.clone();
@@ -221,12 +221,12 @@ impl Registration {
         }
     }
 
-    /// A member with this node's name is its former self, whose disk was lost.
+    /// Skips any member with this node's name, which is its previous incarnation, whose disk was lost.
     fn others<'a>(&self, members: &'a [MemberView]) -> impl Iterator<Item = &'a MemberView> {
         members.iter().filter(|it| it.id != self.consensus.me() && it.name != self.local.config.name)
     }
 
-    /// Asks all members whether they would accept this run. The guard gets each refusal. Returns the members that
+    /// Asks all members whether they would accept this boot. The guard gets each refusal. Returns the members that
     /// were still silent when the wait ended.
     async fn check_start(&self) -> BTreeSet<MemberId> {
         if self.progress.is_first_run || is_planted(Bug::StartNotChecked) {
@@ -238,23 +238,23 @@ impl Registration {
         let ask = |member: MemberId| async move {
             let check = |mut client: Client, request| async move {
                 match client.check_start(request).await {
-                    // An older version has no way to tell.
+                    // An older version does not support the check.
                     Err(status) if status.code() == Code::Unimplemented => Ok(()),
-                    answer => answer.map(drop),
+                    response => response.map(drop),
                 }
             };
-            // `call` acts on the refusals that matter. Any other answer is no objection.
+            // `call` acts on the refusals that matter. Any other response is no objection.
             let _ = self.call(member, false, check).await;
             waiting.lock().remove(&member);
         };
         tokio::select! { biased;
             _ = join_all(self.others(&members).map(|member| ask(member.id))) => {}
-            () = self.patience() => {}
+            () = self.response_timeout() => {}
         }
         silent.into_inner()
     }
 
-    /// Runs `task`, which sends messages to members, once no member has objected to this run.
+    /// Runs `task`, which sends messages to members, once no member has objected to this boot.
     pub fn after_check<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
         let mut checked = self.progress.checked.subscribe();
         async move {
@@ -265,14 +265,15 @@ impl Registration {
     }
 
     /// Returns when members that are silent since this call count as down.
-    async fn patience(&self) {
+    async fn response_timeout(&self) {
         // The call and the call back each take as long as a hello.
         let wait = || {
-            START_WAIT + self.local.hello_times.longest().map_or(self.local.timing().handshake(), |it| it * 2)
+            REGISTER_TIMEOUT
+                + self.local.hello_times.longest().map_or(self.local.timing().handshake(), |it| it * 2)
         };
         let began = Instant::now();
         while began.elapsed() < wait() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -285,13 +286,13 @@ impl Registration {
         }
     }
 
-    /// Takes back the registrations of a refused run, after its engine has stopped. The member that refused it was
-    /// silent in the first round, so others may have written it down, and would refuse the original.
+    /// Withdraws the registrations of a refused boot, after its engine has stopped. The member that refused it was
+    /// silent in the first round, so others may have recorded it, and would refuse the original.
     ///
-    /// A run that has voted or taken entries stays on record, because the original knows nothing of these promises.
+    /// A boot that has voted or taken entries stays on record, because the original knows nothing of these promises.
     pub async fn withdraw_if_refused(&self) {
         let has_registered = *self.progress.checked.borrow();
-        let has_promised = (self.log.vote(), self.log.last_id()) != self.progress.began_with;
+        let has_promised = (self.log.vote(), self.log.last_id()) != self.progress.initial_state;
         if !self.local.identity.lock().is_copy() || !has_registered || has_promised {
             return;
         }
@@ -302,17 +303,18 @@ impl Registration {
         };
         tokio::select! { biased;
             _ = join_all(self.others(&members).map(|member| self.call_once(member.id, false, &withdraw))) => {}
-            () = self.patience() => {}
+            () = self.response_timeout() => {}
         }
     }
 
-    /// The time for which a restarted node has been answering the members. It is zero until the first round is over.
+    /// The time for which a restarted node has been responding to the members. It is zero until the first round is
+    /// over.
     pub fn answering_for(&self) -> Option<Duration> {
         let since = *self.progress.all_asked.borrow();
         (!self.progress.is_first_run).then(|| since.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
-    /// Returns once `member` may have an answer from this run.
+    /// Returns once this boot may respond to `member`.
     pub async fn register_before_answering(
         &self,
         member: MemberId,
@@ -329,7 +331,7 @@ impl Registration {
         {
             self.locator.find_unnamed(member, place).await;
         }
-        // A node that one member has refused must not answer the others before the guard has decided.
+        // A node that one member has refused must not respond to the others before the guard has decided.
         let registered = async {
             self.guard.cleared().await;
             self.health.failure().map_or(Ok(()), Err)?;
@@ -346,7 +348,7 @@ impl Registration {
         })
     }
 
-    /// The same, and `member` must reach this node.
+    /// Like [`Registration::register_with`], but `member` must also be able to reach this node.
     async fn register_fully(&self, member: MemberId) -> Result<(), String> {
         self.register_with(member).await?;
         let Some(registered) = self.progress.of(member, false) else { return Ok(()) };
@@ -364,7 +366,7 @@ impl Registration {
         }
     }
 
-    /// Returns when `member` has written this run down, now or before.
+    /// Returns when `member` has recorded this boot, now or before.
     async fn register_with(&self, member: MemberId) -> Result<(), String> {
         let url = self.locator.url_of(member);
         let registered = self.progress.of(member, url.is_some()).ok_or(UNKNOWN_MEMBER)?;
@@ -378,7 +380,7 @@ impl Registration {
         }
     }
 
-    async fn register_now(&self, member: MemberId, registered: &Registered) -> Result<(), String> {
+    async fn register_now(&self, member: MemberId, registered: &PeerRegistration) -> Result<(), String> {
         let has_answered = self.progress.is_first_run || registered.run.load(Ordering::Relaxed);
         let register = |mut client: Client, request| async move {
             client.register(request).await.map(Response::into_inner)
@@ -397,7 +399,7 @@ impl Registration {
         Ok(())
     }
 
-    /// Sends this run to a member, and looks for the member if it is not at its address.
+    /// Sends this boot to a member, and looks for the member if it is not at its address.
     async fn call<T, F: Future<Output = Result<T, Status>>>(
         &self,
         member: MemberId,
@@ -405,12 +407,12 @@ impl Registration {
         send: impl Fn(Client, pb::RegisterRequest) -> F,
     ) -> Result<T, String> {
         let mut answered = self.call_once(member, has_answered, &send).await;
-        if matches!(answered, Err(Unregistered::NotThere(_))) && self.locator.look_for(member).await {
+        if matches!(answered, Err(RegisterError::Unreachable(_))) && self.locator.relocate(member).await {
             answered = self.call_once(member, has_answered, &send).await;
         }
         answered.map_err(|why| match why {
-            Unregistered::Refused(why) => why,
-            Unregistered::NotThere(url) => not_found(&url),
+            RegisterError::Refused(why) => why,
+            RegisterError::Unreachable(url) => not_found(&url),
         })
     }
 
@@ -419,25 +421,25 @@ impl Registration {
         member: MemberId,
         has_answered: bool,
         send: &impl Fn(Client, pb::RegisterRequest) -> F,
-    ) -> Result<T, Unregistered> {
+    ) -> Result<T, RegisterError> {
         let url = self.locator.url_of(member);
-        let url = url.ok_or_else(|| Unregistered::Refused(UNKNOWN_MEMBER.to_owned()))?;
-        let not_there = || Unregistered::NotThere(url.clone());
+        let url = url.ok_or_else(|| RegisterError::Refused(UNKNOWN_MEMBER.to_owned()))?;
+        let unreachable = || RegisterError::Unreachable(url.clone());
         let call = async {
-            let client = self.local.dial(&url).await.map_err(|_| not_there())?;
+            let client = self.local.dial(&url).await.map_err(|_| unreachable())?;
             let reply = send(client, self.request_to(member, has_answered)).await;
             reply.map_err(|status| match refusal_kind(&status) {
-                None | Some(RefusalKind::WrongAddress) => not_there(),
+                None | Some(RefusalKind::WrongAddress) => unreachable(),
                 Some(kind) => {
                     self.note_refusal(member, kind, status.message());
-                    Unregistered::Refused(status.message().to_owned())
+                    RegisterError::Refused(status.message().to_owned())
                 }
             })
         };
-        tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| not_there())?
+        tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| unreachable())?
     }
 
-    /// This node leads one day, and must know its own new address then.
+    /// This node may become the leader, and must know its own new address then.
     async fn note_own_address(&self, member: MemberId, reached_at: &str) {
         match &self.local.config.advertise_url {
             Some(advertised) if advertised != reached_at => tracing::warn!(
@@ -463,7 +465,7 @@ impl Registration {
         }
     }
 
-    /// Writes runs down that descend from what is known.
+    /// Records the boots that descend from the known ones.
     pub(super) async fn learn(
         &self,
         runs: impl IntoIterator<Item = (MemberId, BootRecord)>,
@@ -477,7 +479,7 @@ impl Registration {
         self.change_boots(move |runs| runs.learn(news)).await
     }
 
-    /// Changes the known runs on disk, and lets this node use the addresses for clients that came with them.
+    /// Changes the known boots on disk, and lets this node use the addresses for clients that came with them.
     pub(super) async fn change_boots(
         &self,
         change: impl FnOnce(&PeerBoots) -> io::Result<()> + Send + 'static,

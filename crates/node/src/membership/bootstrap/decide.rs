@@ -1,124 +1,126 @@
-//! What a node without a cluster does next: a pure function of what it knows of itself
-//! and what its peers answered.
+//! Decides the next step of a node without a cluster, as a pure function of its own state and its peers' responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
-use super::founding::{Founder, FoundingSet};
+use super::founding::{InitialCluster, InitialMember};
 
-/// What a node knows of itself.
+/// The bootstrap state of this node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Me {
+pub struct LocalState {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub advertise: Option<String>,
-    /// The founding set that it wrote down.
-    pub recorded: Option<FoundingSet>,
-    /// Sets that it has given up for good.
+    /// The initial cluster that this node has persisted.
+    pub recorded: Option<InitialCluster>,
+    /// The initial clusters that this node has permanently rejected.
     pub refused: BTreeSet<ClusterId>,
-    /// Whom it had found before this round of questions began.
+    /// The peers that this node had discovered before the current round.
     pub known_before: BTreeSet<Incarnation>,
     /// The address of a node without peers.
     pub own_url: String,
-    /// It was started to join a cluster, and founds none.
+    /// The node was started to join a cluster, and never bootstraps one.
     pub joins: bool,
-    /// It may join a cluster that does not know its name. That is so if it `joins`, but may be so for a founder, too.
+    /// The node may join a cluster that does not list its name. `joins` implies this, but it may also hold for an
+    /// initial member.
     pub may_be_new: bool,
 }
 
-/// What a node found behind one of its peer URLs.
+/// The node that responded at a peer URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Acquaintance {
+pub struct DiscoveredPeer {
     pub url: String,
     pub name: MemberName,
     pub incarnation: Incarnation,
 }
 
-/// One peer's answer to "who are you?".
+/// A peer's response to a hello.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Answer {
+pub struct PeerResponse {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub advertise: Option<String>,
-    /// How many URLs its `PEERS` has, and whom it found behind them so far.
+    /// The number of URLs in the peer's `PEERS`. `knows` lists the nodes that it has discovered at them so far.
     pub peers: usize,
-    pub knows: Vec<Acquaintance>,
-    pub recorded: Option<FoundingSet>,
+    pub knows: Vec<DiscoveredPeer>,
+    pub recorded: Option<InitialCluster>,
     pub refused: BTreeSet<ClusterId>,
-    /// The cluster that it has begun, with the members it has now.
-    pub begun: Option<Begun>,
+    /// The peer's cluster and its current members, once the peer has bootstrapped or joined it.
+    pub bootstrapped: Option<BootstrappedCluster>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Begun {
+pub struct BootstrappedCluster {
     pub cluster: ClusterId,
     pub members: Vec<(MemberName, Incarnation)>,
 }
 
-/// Why a peer did not answer who it is.
+/// The reason why a hello has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoAnswer {
-    /// Nothing answers at the URL, or not in time.
+pub enum NoResponse {
+    /// Nothing responds at the URL, or not in time.
     Silent,
-    /// A process listens there and refuses this node. The text goes on after the URL: it says why, and how
-    /// to fix it.
+    /// A process listens there and refuses this node. The string continues a sentence that starts with the URL, and
+    /// gives the cause and the fix.
     Refused(String),
 }
 
-/// All peer URLs, in the order of `PEERS`, each with its answer.
-pub type Answers = [(String, Result<Answer, NoAnswer>)];
+/// All peer URLs, in the order of `PEERS`, each with its response.
+pub type PeerResponses = [(String, Result<PeerResponse, NoResponse>)];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Ask again; the text says for whom or what.
+    /// Run another round. The string says what the node is waiting for.
     Wait(String),
-    /// Write this set down; give the other one up, if one is named.
-    Record { set: FoundingSet, refuse: Option<ClusterId> },
+    /// Persist this initial cluster, and permanently reject the one in `refuse`, if any.
+    Record { set: InitialCluster, refuse: Option<ClusterId> },
     /// Seed the log with the recorded set and start.
-    Begin,
-    /// The cluster knows this name under another incarnation, or this node was started to join it:
-    /// ask its leader to be let in. Nothing is given up before a leader agrees: who began that
-    /// cluster may yet abandon it.
+    Bootstrap,
+    /// Send a join request to the leader, because the cluster lists this name under another incarnation, or this node
+    /// was started to join it. The node rejects nothing until a leader accepts it, because the members that
+    /// bootstrapped that cluster may still abandon it.
     Join(ClusterId),
-    /// The settings cannot work; the text says how to mend them.
+    /// The settings cannot work. The string says how to fix them.
     Fail(String),
 }
 
-pub fn decide(me: &Me, answers: &Answers) -> Step {
-    let answered: Vec<(&str, &Answer)> =
-        answers.iter().filter_map(|(url, answer)| Some((url.as_str(), answer.as_ref().ok()?))).collect();
-    if let Some(mistake) = mistaken_names(me, &answered) {
+pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
+    let responded: Vec<(&str, &PeerResponse)> = responses
+        .iter()
+        .filter_map(|(url, response)| Some((url.as_str(), response.as_ref().ok()?)))
+        .collect();
+    if let Some(mistake) = find_name_conflict(me, &responded) {
         return Step::Fail(mistake);
     }
-    if let Some(step) = follow_begun(me, &answered) {
+    if let Some(step) = follow_existing_cluster(me, &responded) {
         return step;
     }
     if me.joins {
-        let urls: Vec<&str> = answers.iter().map(|(url, _)| url.as_str()).collect();
+        let urls: Vec<&str> = responses.iter().map(|(url, _)| url.as_str()).collect();
         let waits = match urls.is_empty() {
             true => "waiting: the settings name no other member, so there is no cluster to join".to_owned(),
             false => format!("waiting for a cluster to join at {}", urls.join(" or ")),
         };
-        return Step::Wait([vec![waits], refusals(answers)].concat().join(". "));
+        return Step::Wait([vec![waits], refusals(responses)].concat().join(". "));
     }
-    if answered.len() < answers.len() {
-        return Step::Wait(missing(answers));
+    if responded.len() < responses.len() {
+        return Step::Wait(describe_missing_peers(responses));
     }
-    if let Some(mistake) = mistaken_sets(me, &answered) {
+    if let Some(mistake) = find_peer_list_mismatch(me, &responded) {
         return Step::Fail(mistake);
     }
-    match founding_set(me, &answered) {
-        Ok(set) => agree(me, set, &answered),
+    match initial_cluster(me, &responded) {
+        Ok(set) => agree(me, set, &responded),
         Err(unknown) => Step::Wait(unknown),
     }
 }
 
-/// Says which peers do not answer, and which ones refuse this node.
-pub fn missing(answers: &Answers) -> String {
-    let silent = answers.iter().filter(|(_, answer)| matches!(answer, Err(NoAnswer::Silent)));
+/// Says which peers do not respond, and which ones refuse this node.
+pub fn describe_missing_peers(responses: &PeerResponses) -> String {
+    let silent = responses.iter().filter(|(_, response)| matches!(response, Err(NoResponse::Silent)));
     let silent: Vec<&str> = silent.map(|(url, _)| url.as_str()).collect();
-    let refusals = refusals(answers).join(". ");
+    let refusals = refusals(responses).join(". ");
     match (silent.is_empty(), refusals.is_empty()) {
         (true, _) => format!("waiting: {refusals}"),
         (false, true) => format!("waiting for {} to answer", silent.join(" and ")),
@@ -127,51 +129,53 @@ pub fn missing(answers: &Answers) -> String {
 }
 
 /// A sentence about each peer that refuses this node.
-fn refusals(answers: &Answers) -> Vec<String> {
-    let refusal = |(url, answer): &(String, Result<Answer, NoAnswer>)| match answer {
-        Err(NoAnswer::Refused(why)) => Some(format!("{url} {why}")),
+fn refusals(responses: &PeerResponses) -> Vec<String> {
+    let refusal = |(url, response): &(String, Result<PeerResponse, NoResponse>)| match response {
+        Err(NoResponse::Refused(why)) => Some(format!("{url} {why}")),
         _ => None,
     };
-    answers.iter().filter_map(refusal).collect()
+    responses.iter().filter_map(refusal).collect()
 }
 
-/// Two nodes of one name, or this node behind one of its own peer URLs.
-fn mistaken_names(me: &Me, answered: &[(&str, &Answer)]) -> Option<String> {
+/// Detects two nodes with the same name, or a peer URL that leads to this node itself.
+fn find_name_conflict(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Option<String> {
     let mut seen: BTreeMap<&MemberName, &str> = BTreeMap::new();
-    for (url, answer) in answered {
-        if answer.incarnation == me.incarnation {
+    for (url, response) in responded {
+        if response.incarnation == me.incarnation {
             return Some(format!(
                 "the peer URL {url} belongs to this node itself, or to a copy of its data directory: list only the other nodes in PEERS, and give each node its own DATA_DIR"
             ));
         }
-        if answer.name == me.name && answer.begun.is_none() {
+        if response.name == me.name && response.bootstrapped.is_none() {
             return Some(format!(
                 "the node at {url} has the name {}, too: give each node its own NODE_ID",
                 me.name
             ));
         }
-        if let Some(other) = seen.insert(&answer.name, url) {
+        if let Some(other) = seen.insert(&response.name, url) {
             return Some(format!(
                 "{other} and {url} both have the name {}: list each node once in PEERS, and give each its own NODE_ID",
-                answer.name
+                response.name
             ));
         }
     }
     None
 }
 
-/// Somebody has begun: go along, ask to be let back in, or say what is wrong.
-fn follow_begun(me: &Me, answered: &[(&str, &Answer)]) -> Option<Step> {
-    let begun = answered.iter().filter_map(|(url, answer)| Some((*url, answer.begun.as_ref()?)));
-    // A set that we gave up can have no majority: who began it will find out.
-    let begun: Vec<_> = begun.filter(|(_, begun)| !me.refused.contains(&begun.cluster)).collect();
-    let recorded = me.recorded.as_ref().map(FoundingSet::cluster);
-    if begun.iter().any(|(_, begun)| Some(begun.cluster) == recorded) {
-        return Some(Step::Begin);
+/// If a peer already has a cluster, decides whether this node bootstraps the same one, joins it, waits or fails.
+fn follow_existing_cluster(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Option<Step> {
+    let bootstrapped =
+        responded.iter().filter_map(|(url, response)| Some((*url, response.bootstrapped.as_ref()?)));
+    // An initial cluster that this node has rejected can never have a majority, as its other members will find out.
+    let bootstrapped: Vec<_> =
+        bootstrapped.filter(|(_, bootstrapped)| !me.refused.contains(&bootstrapped.cluster)).collect();
+    let recorded = me.recorded.as_ref().map(InitialCluster::cluster);
+    if bootstrapped.iter().any(|(_, bootstrapped)| Some(bootstrapped.cluster) == recorded) {
+        return Some(Step::Bootstrap);
     }
-    let (url, first) = *begun.first()?;
-    if let Some((other, _)) = begun.iter().find(|(_, other)| other.cluster != first.cluster) {
-        // One of them may be about to give up; two living clusters stay.
+    let (url, first) = *bootstrapped.first()?;
+    if let Some((other, _)) = bootstrapped.iter().find(|(_, other)| other.cluster != first.cluster) {
+        // One of the two may be about to be abandoned. If both are live, only an operator can resolve this.
         return Some(Step::Wait(format!(
             "waiting: {url} and {other} belong to different clusters; if this does not change, check PEERS on this node and on the other two"
         )));
@@ -187,29 +191,29 @@ fn follow_begun(me: &Me, answered: &[(&str, &Answer)]) -> Option<Step> {
     )))
 }
 
-/// Peers whose own PEERS name other nodes than ours.
-fn mistaken_sets(me: &Me, answered: &[(&str, &Answer)]) -> Option<String> {
+/// Detects peers whose `PEERS` lists other nodes than this node's.
+fn find_peer_list_mismatch(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Option<String> {
     let ours: BTreeSet<Incarnation> =
-        answered.iter().map(|(_, answer)| answer.incarnation).chain([me.incarnation]).collect();
-    for (url, answer) in answered {
+        responded.iter().map(|(_, response)| response.incarnation).chain([me.incarnation]).collect();
+    for (url, response) in responded {
         let theirs: BTreeSet<Incarnation> =
-            answer.knows.iter().map(|known| known.incarnation).chain([answer.incarnation]).collect();
-        // What it has not found yet, or knew under an incarnation that is gone, is no
-        // mistake; another number of peers is.
-        if answer.peers + 1 != ours.len() {
+            response.knows.iter().map(|known| known.incarnation).chain([response.incarnation]).collect();
+        // A different number of peers is a misconfiguration. A peer that is not discovered yet, or is known under an
+        // old incarnation, is not.
+        if response.peers + 1 != ours.len() {
             return Some(format!(
                 "{} at {url} lists {} peers, this node {}: PEERS on every node must list all other nodes",
-                answer.name,
-                answer.peers,
-                answered.len()
+                response.name,
+                response.peers,
+                responded.len()
             ));
         }
-        if answer.knows.len() == answer.peers && !theirs.contains(&me.incarnation) {
-            let knows_my_name = answer.knows.iter().any(|known| known.name == me.name);
+        if response.knows.len() == response.peers && !theirs.contains(&me.incarnation) {
+            let knows_my_name = response.knows.iter().any(|known| known.name == me.name);
             if !knows_my_name {
                 return Some(format!(
                     "{} at {url} does not list this node in its PEERS: PEERS on every node must list all other nodes",
-                    answer.name
+                    response.name
                 ));
             }
         }
@@ -217,104 +221,112 @@ fn mistaken_sets(me: &Me, answered: &[(&str, &Answer)]) -> Option<String> {
     None
 }
 
-/// The set that everybody computes from the same answers.
-fn founding_set(me: &Me, answered: &[(&str, &Answer)]) -> Result<FoundingSet, String> {
-    // Everybody's (name, incarnation, advertised address), by name.
-    let mut everybody: BTreeMap<&MemberName, (Incarnation, Option<&String>)> = answered
+/// Computes the initial cluster. All nodes get the same result from the same responses.
+fn initial_cluster(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Result<InitialCluster, String> {
+    // The incarnation and the advertised address of each node, by name.
+    let mut nodes: BTreeMap<&MemberName, (Incarnation, Option<&String>)> = responded
         .iter()
-        .map(|(_, answer)| (&answer.name, (answer.incarnation, answer.advertise.as_ref())))
+        .map(|(_, response)| (&response.name, (response.incarnation, response.advertise.as_ref())))
         .collect();
-    everybody.insert(&me.name, (me.incarnation, me.advertise.as_ref()));
-    let names: Vec<&MemberName> = everybody.keys().copied().collect();
-    let mut founders = Vec::with_capacity(names.len());
-    for (name, (incarnation, advertise)) in &everybody {
+    nodes.insert(&me.name, (me.incarnation, me.advertise.as_ref()));
+    let names: Vec<&MemberName> = nodes.keys().copied().collect();
+    let mut initial_members = Vec::with_capacity(names.len());
+    for (name, (incarnation, advertise)) in &nodes {
         let url = match (advertise, names.iter().find(|other| *other != name)) {
             (Some(url), _) => (*url).clone(),
-            (None, Some(witness)) => reached_by(me, answered, witness, *incarnation)
+            (None, Some(witness)) => reached_by(me, responded, witness, *incarnation)
                 .ok_or_else(|| format!("waiting: {witness} has not reached {name} yet"))?,
             (None, None) => me.own_url.clone(),
         };
-        founders.push(Founder { name: (*name).clone(), incarnation: *incarnation, url });
+        initial_members.push(InitialMember { name: (*name).clone(), incarnation: *incarnation, url });
     }
-    Ok(FoundingSet::new(founders))
+    Ok(InitialCluster::new(initial_members))
 }
 
 /// The URL by which `witness` reaches the node with that incarnation.
 fn reached_by(
-    me: &Me,
-    answered: &[(&str, &Answer)],
+    me: &LocalState,
+    responded: &[(&str, &PeerResponse)],
     witness: &MemberName,
     target: Incarnation,
 ) -> Option<String> {
     if *witness == me.name {
-        let found = answered.iter().find(|(_, answer)| answer.incarnation == target);
+        let found = responded.iter().find(|(_, response)| response.incarnation == target);
         return found.map(|(url, _)| (*url).to_owned());
     }
-    let (_, answer) = answered.iter().find(|(_, answer)| answer.name == *witness)?;
-    answer.knows.iter().find(|known| known.incarnation == target).map(|known| known.url.clone())
+    let (_, response) = responded.iter().find(|(_, response)| response.name == *witness)?;
+    response.knows.iter().find(|known| known.incarnation == target).map(|known| known.url.clone())
 }
 
-/// All answered and none has begun: write the set down, replace it, or begin.
-fn agree(me: &Me, set: FoundingSet, answered: &[(&str, &Answer)]) -> Step {
+/// Decides whether to record the initial cluster, replace it or bootstrap it. All peers have responded, and none has a
+/// cluster yet.
+fn agree(me: &LocalState, set: InitialCluster, responded: &[(&str, &PeerResponse)]) -> Step {
     match &me.recorded {
         None if me.refused.contains(&set.cluster()) => Step::Wait(
-            "waiting for a new founding set, because this node has given up the current one".to_owned(),
+            "waiting for a new initial cluster, because this node has given up the current one".to_owned(),
         ),
         None => Step::Record { set, refuse: None },
         Some(recorded) if *recorded == set => {
-            let undecided: Vec<&str> = answered
+            let undecided: Vec<&str> = responded
                 .iter()
-                .filter(|(_, answer)| answer.recorded.as_ref() != Some(&set))
-                .map(|(_, answer)| answer.name.as_str())
+                .filter(|(_, response)| response.recorded.as_ref() != Some(&set))
+                .map(|(_, response)| response.name.as_str())
                 .collect();
             match undecided.is_empty() {
-                true => Step::Begin,
+                true => Step::Bootstrap,
                 false => Step::Wait(format!(
-                    "waiting for {} to agree on the founding set",
+                    "waiting for {} to agree on the initial cluster",
                     undecided.join(" and ")
                 )),
             }
         }
-        Some(recorded) if me.refused.contains(&set.cluster()) => {
-            Step::Wait(format!("waiting: the founding set of cluster {} was given up", recorded.cluster()))
-        }
-        // A new incarnation came up within this very round: the others' answers may be
-        // from before its former self died, when they might have begun together. Only
-        // what they say from now on counts.
-        Some(recorded) if came_up_just_now(me, recorded, &set) => {
-            Step::Wait("a founder returned with an empty directory; asking all nodes again".to_owned())
-        }
+        Some(recorded) if me.refused.contains(&set.cluster()) => Step::Wait(format!(
+            "waiting: the initial membership of cluster {} was given up",
+            recorded.cluster()
+        )),
+        // A new incarnation appeared during this round. The other responses may predate the death of the old
+        // incarnation, with which those peers may have bootstrapped since, so only the next round counts.
+        Some(recorded) if has_new_incarnation_this_round(me, recorded, &set) => Step::Wait(
+            "an initial member returned with an empty directory; asking all nodes again".to_owned(),
+        ),
         Some(recorded) => Step::Record { refuse: Some(recorded.cluster()), set },
     }
 }
 
-fn came_up_just_now(me: &Me, recorded: &FoundingSet, set: &FoundingSet) -> bool {
-    let new =
-        set.iter().map(|founder| founder.incarnation).filter(|incarnation| !recorded.names(*incarnation));
+fn has_new_incarnation_this_round(me: &LocalState, recorded: &InitialCluster, set: &InitialCluster) -> bool {
+    let new = set
+        .iter()
+        .map(|initial_member| initial_member.incarnation)
+        .filter(|incarnation| !recorded.names(*incarnation));
     new.into_iter().any(|incarnation| !me.known_before.contains(&incarnation))
 }
 
-/// For a begun node whose log holds nothing but the seed: true when its set can neither
-/// have had a majority nor ever have one, because founders have given it up or came back
-/// with empty disks. Nothing can have been acknowledged under it, so it may start afresh.
-pub fn must_abandon(me: &Me, set: &FoundingSet, answers: &Answers) -> bool {
+/// For a bootstrapped node whose log holds only the seed entry: whether its initial cluster never had a majority and
+/// never can have one, because initial members have rejected it or were wiped. No write can have been acknowledged in
+/// such a cluster, so the node may start over.
+pub fn must_abandon(me: &LocalState, set: &InitialCluster, responses: &PeerResponses) -> bool {
     let cluster = set.cluster();
-    let answer_of = |founder: &Founder| {
-        answers
+    let answer_of = |initial_member: &InitialMember| {
+        responses
             .iter()
-            .filter_map(|(_, answer)| answer.as_ref().ok())
-            .find(|answer| answer.name == founder.name)
+            .filter_map(|(_, response)| response.as_ref().ok())
+            .find(|response| response.name == initial_member.name)
     };
-    let refuses =
-        |founder: &Founder| answer_of(founder).is_some_and(|answer| answer.refused.contains(&cluster));
-    let gone = |founder: &Founder| {
-        answer_of(founder).is_some_and(|answer| answer.incarnation != founder.incarnation)
+    let refuses = |initial_member: &InitialMember| {
+        answer_of(initial_member).is_some_and(|response| response.refused.contains(&cluster))
+    };
+    let gone = |initial_member: &InitialMember| {
+        answer_of(initial_member).is_some_and(|response| response.incarnation != initial_member.incarnation)
     };
     let majority = set.len() / 2 + 1;
-    // Who refuses a set never began it; who is gone may have. We took part in nothing.
-    let may_have_acted =
-        set.iter().filter(|founder| founder.incarnation != me.incarnation && !refuses(founder)).count();
-    let can_act = set.iter().filter(|founder| !refuses(founder) && !gone(founder)).count();
+    // A member that rejected this initial cluster never started it, but a wiped member may have. This node has taken
+    // part in nothing, so it does not count.
+    let may_have_acted = set
+        .iter()
+        .filter(|initial_member| initial_member.incarnation != me.incarnation && !refuses(initial_member))
+        .count();
+    let can_act =
+        set.iter().filter(|initial_member| !refuses(initial_member) && !gone(initial_member)).count();
     may_have_acted < majority && can_act < majority
 }
 
@@ -323,11 +335,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_that_refuses_is_not_said_to_be_silent() {
-        let silent = |url: &str| (url.to_owned(), Err(NoAnswer::Silent));
+    fn a_peer_that_refuses_is_not_reported_as_silent() {
+        let silent = |url: &str| (url.to_owned(), Err(NoResponse::Silent));
         let refused =
-            |url: &str| (url.to_owned(), Err(NoAnswer::Refused("refuses this node: why".to_owned())));
-        for (answers, says) in [
+            |url: &str| (url.to_owned(), Err(NoResponse::Refused("refuses this node: why".to_owned())));
+        for (responses, says) in [
             (vec![silent("http://a"), silent("http://b")], "waiting for http://a and http://b to answer"),
             (vec![refused("http://a")], "waiting: http://a refuses this node: why"),
             (
@@ -335,7 +347,7 @@ mod tests {
                 "waiting for http://a to answer. http://b refuses this node: why",
             ),
         ] {
-            assert_eq!(missing(&answers), says);
+            assert_eq!(describe_missing_peers(&responses), says);
         }
     }
 }

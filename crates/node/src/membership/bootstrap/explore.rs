@@ -8,8 +8,10 @@ use std::collections::BTreeSet;
 // Without optimisation, the walk would take twice as long with the hash of the standard library.
 use hashbrown::{HashMap, HashSet};
 
-use super::decide::{Acquaintance, Answer, Begun, Me, NoAnswer, Step, decide, must_abandon};
-use super::founding::FoundingSet;
+use super::decide::{
+    BootstrappedCluster, DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step, decide, must_abandon,
+};
+use super::founding::InitialCluster;
 use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
 const NODES: usize = 3;
@@ -17,30 +19,30 @@ const NODES: usize = 3;
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 struct NodeState {
     /// How often its disk was wiped.
-    life: u8,
+    generation: u8,
     recorded: Option<Set>,
     refused: BTreeSet<Set>,
-    begun: bool,
+    bootstrapped: bool,
     /// Its log holds more than the seed.
     took_part: bool,
     rejoins: bool,
-    /// In memory, lost with the process: whom it found, and this round's answers.
+    /// The discovered peers. Like `before` and `round`, this is only in memory, and is lost with the process.
     found: [Option<u8>; NODES],
-    /// Whom it had found when this round began.
+    /// The peers that were discovered before this round.
     before: [Option<u8>; NODES],
-    round: [Option<Said>; NODES],
+    round: [Option<ModelResponse>; NODES],
 }
 
-/// A founding set in the model: the life of each node's disk.
+/// An initial cluster in the model: the incarnation number of each node.
 type Set = [u8; NODES];
 
-/// What a node said when it was asked.
+/// A node's response to a hello.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Said {
-    life: u8,
+struct ModelResponse {
+    generation: u8,
     recorded: Option<Set>,
     refused: BTreeSet<Set>,
-    begun: bool,
+    bootstrapped: bool,
     found: [Option<u8>; NODES],
 }
 
@@ -58,8 +60,8 @@ fn name(node: usize) -> MemberName {
     MemberName::parse(&format!("node-{}", node + 1)).expect("name")
 }
 
-fn incarnation(node: usize, life: u8) -> Incarnation {
-    Incarnation(uuid::Uuid::from_u128((node as u128 + 1) << 8 | u128::from(life)))
+fn incarnation(node: usize, generation: u8) -> Incarnation {
+    Incarnation(uuid::Uuid::from_u128((node as u128 + 1) << 8 | u128::from(generation)))
 }
 
 fn url(node: usize) -> String {
@@ -67,39 +69,41 @@ fn url(node: usize) -> String {
 }
 
 thread_local! {
-    static FOUNDERS: RefCell<HashMap<Set, FoundingSet>> = RefCell::default();
+    static INITIAL_CLUSTERS: RefCell<HashMap<Set, InitialCluster>> = RefCell::default();
 }
 
-/// The real set and its id; made once, for the walk asks millions of times.
-fn founders(set: &Set) -> FoundingSet {
-    FOUNDERS.with_borrow_mut(|known| known.entry(*set).or_insert_with(|| make_founders(set)).clone())
+/// The real initial cluster and its id, cached because the search needs it millions of times.
+fn initial_members(set: &Set) -> InitialCluster {
+    INITIAL_CLUSTERS
+        .with_borrow_mut(|known| known.entry(*set).or_insert_with(|| make_initial_members(set)).clone())
 }
 
-fn make_founders(set: &Set) -> FoundingSet {
-    let founder = |node: usize| super::founding::Founder {
+fn make_initial_members(set: &Set) -> InitialCluster {
+    let initial_member = |node: usize| super::founding::InitialMember {
         name: name(node),
         incarnation: incarnation(node, set[node]),
         url: url(node),
     };
-    FoundingSet::new((0..NODES).map(founder).collect())
+    InitialCluster::new((0..NODES).map(initial_member).collect())
 }
 
 fn clusters(sets: &BTreeSet<Set>) -> BTreeSet<ClusterId> {
-    sets.iter().map(|set| founders(set).cluster()).collect()
+    sets.iter().map(|set| initial_members(set).cluster()).collect()
 }
 
-/// The model's set of a real one.
-fn model(set: &FoundingSet) -> Set {
-    let mut lives = set.iter().map(|founder| (founder.incarnation.0.as_u128() & 0xff) as u8);
-    std::array::from_fn(|_| lives.next().expect("three founders"))
+/// Converts a real initial cluster to the model's.
+fn model(set: &InitialCluster) -> Set {
+    let mut generations =
+        set.iter().map(|initial_member| (initial_member.incarnation.0.as_u128() & 0xff) as u8);
+    std::array::from_fn(|_| generations.next().expect("three initial members"))
 }
 
-fn me(node: usize, state: &NodeState) -> Me {
-    Me {
+fn me(node: usize, state: &NodeState) -> LocalState {
+    LocalState {
         name: name(node),
-        incarnation: incarnation(node, state.life),
+        incarnation: incarnation(node, state.generation),
         advertise: None,
-        recorded: state.recorded.as_ref().map(founders),
+        recorded: state.recorded.as_ref().map(initial_members),
         refused: clusters(&state.refused),
         known_before: (0..NODES).filter_map(|peer| Some(incarnation(peer, state.before[peer]?))).collect(),
         own_url: url(node),
@@ -108,30 +112,30 @@ fn me(node: usize, state: &NodeState) -> Me {
     }
 }
 
-fn hello_answer(node: usize, said: &Said) -> Answer {
-    let known = |(other, life): (usize, &Option<u8>)| {
-        life.map(|life| Acquaintance {
+fn hello_answer(node: usize, response: &ModelResponse) -> PeerResponse {
+    let known = |(other, generation): (usize, &Option<u8>)| {
+        generation.map(|generation| DiscoveredPeer {
             url: url(other),
             name: name(other),
-            incarnation: incarnation(other, life),
+            incarnation: incarnation(other, generation),
         })
     };
-    let begun = said.begun.then(|| {
-        let set = said.recorded.as_ref().expect("a begun node has a set");
-        Begun {
-            cluster: founders(set).cluster(),
+    let bootstrapped = response.bootstrapped.then(|| {
+        let set = response.recorded.as_ref().expect("a bootstrapped node has an initial cluster");
+        BootstrappedCluster {
+            cluster: initial_members(set).cluster(),
             members: (0..NODES).map(|node| (name(node), incarnation(node, set[node]))).collect(),
         }
     });
-    Answer {
+    PeerResponse {
         name: name(node),
-        incarnation: incarnation(node, said.life),
+        incarnation: incarnation(node, response.generation),
         advertise: None,
         peers: NODES - 1,
-        knows: said.found.iter().enumerate().filter_map(known).collect(),
-        recorded: said.recorded.as_ref().map(founders),
-        refused: clusters(&said.refused),
-        begun,
+        knows: response.found.iter().enumerate().filter_map(known).collect(),
+        recorded: response.recorded.as_ref().map(initial_members),
+        refused: clusters(&response.refused),
+        bootstrapped,
     }
 }
 
@@ -139,64 +143,65 @@ fn hello_answer(node: usize, said: &Said) -> Answer {
 fn ask(world: &World, node: usize, peer: usize) -> World {
     let mut next = world.clone();
     let asked = &world.nodes[peer];
-    let said = Said {
-        life: asked.life,
+    let response = ModelResponse {
+        generation: asked.generation,
         recorded: asked.recorded,
         refused: asked.refused.clone(),
-        begun: asked.begun,
+        bootstrapped: asked.bootstrapped,
         found: asked.found,
     };
-    next.nodes[node].found[peer] = Some(said.life);
-    next.nodes[node].round[peer] = Some(said);
+    next.nodes[node].found[peer] = Some(response.generation);
+    next.nodes[node].round[peer] = Some(response);
     next
 }
 
 /// The decision of a node after a round.
 #[derive(Clone)]
-enum Decided {
+enum Decision {
     Stay,
-    /// It leaves the cluster that it had begun.
+    /// The node leaves the cluster that it had bootstrapped.
     Abandon,
     Record {
         set: Set,
         refuses: bool,
     },
-    Begin,
+    Bootstrap,
     Join(ClusterId),
 }
 
 thread_local! {
     /// The real decisions. The walk needs each of them thousands of times.
-    static DECISIONS: RefCell<HashMap<(usize, NodeState), Decided>> = RefCell::default();
+    static DECISIONS: RefCell<HashMap<(usize, NodeState), Decision>> = RefCell::default();
 }
 
-fn decision(node: usize, state: &NodeState) -> Decided {
+fn decision(node: usize, state: &NodeState) -> Decision {
     DECISIONS.with_borrow_mut(|known| {
-        known.entry((node, state.clone())).or_insert_with(|| ask_the_code(node, state)).clone()
+        known.entry((node, state.clone())).or_insert_with(|| decide_uncached(node, state)).clone()
     })
 }
 
-fn ask_the_code(node: usize, state: &NodeState) -> Decided {
+fn decide_uncached(node: usize, state: &NodeState) -> Decision {
     let peers = (0..NODES).filter(|peer| *peer != node);
-    let heard =
-        |peer: usize| state.round[peer].as_ref().map(|said| hello_answer(peer, said)).ok_or(NoAnswer::Silent);
-    let answers: Vec<_> = peers.map(|peer| (url(peer), heard(peer))).collect();
+    let responded = |peer: usize| {
+        state.round[peer].as_ref().map(|response| hello_answer(peer, response)).ok_or(NoResponse::Silent)
+    };
+    let responses: Vec<_> = peers.map(|peer| (url(peer), responded(peer))).collect();
     let me = me(node, state);
-    if state.begun {
-        let set = founders(&state.recorded.expect("begun"));
-        let leaves = !state.took_part && must_abandon(&me, &set, &answers);
-        return if leaves { Decided::Abandon } else { Decided::Stay };
+    if state.bootstrapped {
+        let set = initial_members(&state.recorded.expect("bootstrapped"));
+        let leaves = !state.took_part && must_abandon(&me, &set, &responses);
+        return if leaves { Decision::Abandon } else { Decision::Stay };
     }
-    match decide(&me, &answers) {
-        Step::Wait(_) => Decided::Stay,
-        Step::Record { set, refuse } => Decided::Record { set: model(&set), refuses: refuse.is_some() },
-        Step::Begin => Decided::Begin,
-        Step::Join(cluster) => Decided::Join(cluster),
+    match decide(&me, &responses) {
+        Step::Wait(_) => Decision::Stay,
+        Step::Record { set, refuse } => Decision::Record { set: model(&set), refuses: refuse.is_some() },
+        Step::Bootstrap => Decision::Bootstrap,
+        Step::Join(cluster) => Decision::Join(cluster),
         Step::Fail(why) => panic!("no setting is wrong here: {why}"),
     }
 }
 
-/// `node` acts on this round's answers.
+/// `node` acts on this round's responses.
 fn act(world: &World, node: usize) -> World {
     let mut next = world.clone();
     let decided = decision(node, &world.nodes[node]);
@@ -205,19 +210,19 @@ fn act(world: &World, node: usize) -> World {
     state.before = state.found;
     let recorded = state.recorded;
     match decided {
-        Decided::Stay => {}
-        Decided::Abandon => {
+        Decision::Stay => {}
+        Decision::Abandon => {
             state.refused.extend(recorded);
-            (state.recorded, state.begun) = (None, false);
+            (state.recorded, state.bootstrapped) = (None, false);
         }
-        Decided::Record { set, refuses } => {
+        Decision::Record { set, refuses } => {
             state.refused.extend(recorded.filter(|_| refuses));
             state.recorded = Some(set);
         }
-        Decided::Begin => state.begun = true,
-        // Only a leader can let it in.
-        Decided::Join(cluster) => {
-            if world.elected.is_some_and(|set| founders(&set).cluster() == cluster) {
+        Decision::Bootstrap => state.bootstrapped = true,
+        // Only a leader can accept a join.
+        Decision::Join(cluster) => {
+            if world.elected.is_some_and(|set| initial_members(&set).cluster() == cluster) {
                 state.refused.extend(recorded);
                 state.recorded = None;
                 state.rejoins = true;
@@ -230,13 +235,12 @@ fn act(world: &World, node: usize) -> World {
 fn holders(world: &World, set: &Set) -> Vec<usize> {
     let holds = |node: &usize| {
         let state = &world.nodes[*node];
-        state.begun && state.recorded.as_ref() == Some(set) && set[*node] == state.life
+        state.bootstrapped && state.recorded.as_ref() == Some(set) && set[*node] == state.generation
     };
     (0..NODES).filter(holds).collect()
 }
 
-/// A leader is elected where a majority of a set has begun it, and its first entry
-/// reaches them.
+/// Elects a leader if a majority has bootstrapped this initial cluster, and replicates its first entry to them.
 fn elect(world: &World, set: Set) -> Option<World> {
     let voters = holders(world, &set);
     (voters.len() > NODES / 2 && world.elected.is_none()).then(|| {
@@ -252,16 +256,15 @@ fn successors(world: &World) -> Vec<World> {
     let mut next = Vec::new();
     for node in 0..NODES {
         let state = &world.nodes[node];
-        let done = state.rejoins || (state.begun && state.took_part);
+        let done = state.rejoins || (state.bootstrapped && state.took_part);
         if !done {
-            // Peers are asked at the same time; what differs is when each answer was
-            // given, so one order of asking will do.
+            // Peers are asked concurrently. Only the time of each response matters, so one order is enough.
             match (0..NODES).find(|peer| *peer != node && state.round[*peer].is_none()) {
                 Some(peer) => next.push(ask(world, node, peer)),
                 None => next.push(act(world, node)),
             }
-            // Answers of one peer alone matter only when they say that it has begun.
-            if state.round.iter().flatten().any(|said| said.begun) {
+            // A partial round matters only if a peer reports that it has bootstrapped.
+            if state.round.iter().flatten().any(|response| response.bootstrapped) {
                 next.push(act(world, node));
             }
         }
@@ -276,17 +279,17 @@ fn successors(world: &World) -> Vec<World> {
         if world.wipes > 0 {
             let mut wiped = world.clone();
             wiped.wipes -= 1;
-            wiped.nodes[node] = NodeState { life: state.life + 1, ..Default::default() };
+            wiped.nodes[node] = NodeState { generation: state.generation + 1, ..Default::default() };
             next.push(wiped);
         }
     }
     next
 }
 
-/// Two sets must never both have a majority: whoever was elected stays the only one.
+/// Two initial clusters must never both have a majority, and the first to elect a leader stays the only one.
 fn check_safety(world: &World) {
     let sets: BTreeSet<Set> =
-        world.nodes.iter().filter(|node| node.begun).filter_map(|node| node.recorded).collect();
+        world.nodes.iter().filter(|node| node.bootstrapped).filter_map(|node| node.recorded).collect();
     let able: Vec<&Set> = sets.iter().filter(|set| holders(world, set).len() > NODES / 2).collect();
     assert!(able.len() <= 1, "two clusters could elect");
     if let (Some(elected), Some(other)) = (&world.elected, able.first()) {
@@ -295,7 +298,7 @@ fn check_safety(world: &World) {
 }
 
 /// Without further faults, a majority ends up in one cluster and the rest asks to join it.
-/// `live` holds the worlds of which that is known.
+/// `live` caches the states for which that is already proven.
 fn check_liveness(world: &World, live: &mut HashSet<World>) {
     let mut world = world.clone();
     let mut path = Vec::new();
@@ -319,7 +322,7 @@ fn check_liveness(world: &World, live: &mut HashSet<World>) {
                 world = elect(&world, set).unwrap_or(world);
             }
         }
-        let settled = world.nodes.iter().all(|node| node.rejoins || node.begun);
+        let settled = world.nodes.iter().all(|node| node.rejoins || node.bootstrapped);
         if settled && world.elected.is_some_and(|set| holders(&world, &set).len() > NODES / 2) {
             live.extend(path);
             return;
@@ -327,19 +330,19 @@ fn check_liveness(world: &World, live: &mut HashSet<World>) {
     }
     // Reached only by a bug: say where it is stuck.
     panic!(
-        "no cluster came to be: {:?}",
-        world.nodes.each_ref().map(|node| (node.life, node.recorded, node.begun, node.rejoins))
+        "no cluster was bootstrapped: {:?}",
+        world.nodes.each_ref().map(|node| (node.generation, node.recorded, node.bootstrapped, node.rejoins))
     );
 }
 
-/// Walks through everything that can follow; returns how many states there are.
+/// Explores all reachable states, and returns their number.
 fn walk(start: World) -> usize {
     let mut seen: HashSet<World> = [start.clone()].into();
     let mut frontier = vec![start];
     let mut live = HashSet::new();
     while let Some(world) = frontier.pop() {
         check_safety(&world);
-        // Answers of an unfinished round add nothing to where a state can lead.
+        // Responses of an unfinished round add nothing to where a state can lead.
         let mut settled = world.clone();
         settled.nodes.iter_mut().for_each(|node| node.round = Default::default());
         check_liveness(&settled, &mut live);

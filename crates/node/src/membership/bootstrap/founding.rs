@@ -1,4 +1,4 @@
-//! The founding set and the ids that are hashes of it.
+//! The initial cluster, and the cluster and member ids that are derived from it by hashing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,15 +7,15 @@ use bellwether_base::proto::log;
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
 use bellwether_raft::types::{Aim, Member, decode_member};
 
-/// One founder: a name, one life of its disk, and where it is reached.
+/// An initial member: its name, the incarnation of its data directory, and its peer URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Founder {
+pub struct InitialMember {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub url: String,
 }
 
-impl Founder {
+impl InitialMember {
     pub fn decode(member: &log::Member) -> io::Result<Self> {
         let (_, Member { name, incarnation, url, .. }) = decode_member(member)?;
         Ok(Self { name, incarnation, url })
@@ -24,28 +24,28 @@ impl Founder {
 
 /// The members a cluster starts with, in natural order of their names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FoundingSet {
-    founders: Vec<Founder>,
+pub struct InitialCluster {
+    initial_members: Vec<InitialMember>,
     cluster: ClusterId,
 }
 
-impl FoundingSet {
-    pub fn new(mut founders: Vec<Founder>) -> Self {
-        founders.sort();
-        let cluster = hash_founders(&founders);
-        Self { founders, cluster }
+impl InitialCluster {
+    pub fn new(mut initial_members: Vec<InitialMember>) -> Self {
+        initial_members.sort();
+        let cluster = hash_initial_members(&initial_members);
+        Self { initial_members, cluster }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Founder> {
-        self.founders.iter()
+    pub fn iter(&self) -> impl Iterator<Item = &InitialMember> {
+        self.initial_members.iter()
     }
 
     pub fn len(&self) -> usize {
-        self.founders.len()
+        self.initial_members.len()
     }
 
     pub fn names(&self, incarnation: Incarnation) -> bool {
-        self.founders.iter().any(|founder| founder.incarnation == incarnation)
+        self.initial_members.iter().any(|initial_member| initial_member.incarnation == incarnation)
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -55,20 +55,20 @@ impl FoundingSet {
     /// The members with their ids, as the first log entry names them.
     pub fn members(&self) -> BTreeMap<MemberId, Member> {
         let cluster = self.cluster;
-        let member = |founder: &Founder| {
-            let Founder { name, incarnation, url } = founder.clone();
+        let member = |initial_member: &InitialMember| {
+            let InitialMember { name, incarnation, url } = initial_member.clone();
             (member_id(cluster, &name, incarnation), Member { name, url, incarnation, aim: Aim::default() })
         };
-        self.founders.iter().map(member).collect()
+        self.initial_members.iter().map(member).collect()
     }
 }
 
-fn hash_founders(founders: &[Founder]) -> ClusterId {
+fn hash_initial_members(initial_members: &[InitialMember]) -> ClusterId {
     let mut hasher = blake3::Hasher::new_derive_key("bellwether 2026 cluster id");
-    for founder in founders {
-        hash_text(&mut hasher, founder.name.as_str());
-        hasher.update(founder.incarnation.0.as_bytes());
-        hash_text(&mut hasher, &founder.url);
+    for initial_member in initial_members {
+        hash_str(&mut hasher, initial_member.name.as_str());
+        hasher.update(initial_member.incarnation.0.as_bytes());
+        hash_str(&mut hasher, &initial_member.url);
     }
     ClusterId(first_u64(&hasher))
 }
@@ -77,13 +77,13 @@ fn hash_founders(founders: &[Founder]) -> ClusterId {
 pub fn member_id(cluster: ClusterId, name: &MemberName, incarnation: Incarnation) -> MemberId {
     let mut hasher = blake3::Hasher::new_derive_key("bellwether 2026 member id");
     hasher.update(&cluster.0.to_le_bytes());
-    hash_text(&mut hasher, name.as_str());
+    hash_str(&mut hasher, name.as_str());
     hasher.update(incarnation.0.as_bytes());
     MemberId(first_u64(&hasher))
 }
 
-/// Length first, so that two texts never run into each other.
-fn hash_text(hasher: &mut blake3::Hasher, text: &str) {
+/// Hashes the length first, so that the boundary between two strings is unambiguous.
+fn hash_str(hasher: &mut blake3::Hasher, text: &str) {
     hasher.update(&(text.len() as u64).to_le_bytes());
     hasher.update(text.as_bytes());
 }
@@ -99,8 +99,8 @@ fn first_u64(hasher: &blake3::Hasher) -> u64 {
 mod tests {
     use super::*;
 
-    fn founder(name: &str, incarnation: u128) -> Founder {
-        Founder {
+    fn initial_member(name: &str, incarnation: u128) -> InitialMember {
+        InitialMember {
             name: MemberName::parse(name).expect("name"),
             incarnation: Incarnation(uuid::Uuid::from_u128(incarnation)),
             url: format!("http://{name}:4000"),
@@ -108,17 +108,17 @@ mod tests {
     }
 
     #[test]
-    fn the_same_founders_in_any_order_make_the_same_cluster() {
-        let one = FoundingSet::new(vec![founder("node-1", 1), founder("node-2", 2)]);
-        let two = FoundingSet::new(vec![founder("node-2", 2), founder("node-1", 1)]);
+    fn the_same_initial_members_in_any_order_make_the_same_cluster() {
+        let one = InitialCluster::new(vec![initial_member("node-1", 1), initial_member("node-2", 2)]);
+        let two = InitialCluster::new(vec![initial_member("node-2", 2), initial_member("node-1", 1)]);
         assert_eq!(one.cluster(), two.cluster());
         assert_eq!(one.members(), two.members());
     }
 
     #[test]
     fn another_incarnation_makes_another_cluster_and_another_member() {
-        let one = FoundingSet::new(vec![founder("node-1", 1)]);
-        let two = FoundingSet::new(vec![founder("node-1", 9)]);
+        let one = InitialCluster::new(vec![initial_member("node-1", 1)]);
+        let two = InitialCluster::new(vec![initial_member("node-1", 9)]);
         assert_ne!(one.cluster(), two.cluster());
         let name = MemberName::parse("node-1").expect("name");
         let id =

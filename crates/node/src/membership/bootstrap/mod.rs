@@ -1,21 +1,18 @@
-//! How a cluster comes to be: any start order, one cluster, whichever node dies
-//! meanwhile.
+//! Bootstraps exactly one cluster, in any start order and whichever node dies meanwhile.
 //!
-//! A node whose directory names no cluster asks every peer URL who it is. When all have
-//! answered, each node writes down the same sorted *founding set* of (name,
-//! incarnation, address); the cluster's id is its hash, so nobody has to propose it and
-//! two sets make two clusters that refuse each other. When all report the same set, or
-//! one says that it has begun, each node seeds its log with it and starts consensus.
+//! A node whose directory names no cluster sends a hello to every peer URL. When all have responded, each node persists
+//! the same sorted *initial cluster* of (name, incarnation, address). The cluster id is the hash of that list, so no
+//! node has to propose it, and two different lists make two clusters that refuse each other. When all peers report the
+//! same list, or one has already bootstrapped it, each node seeds its log with it and starts consensus.
 //!
-//! A node that has written a set down but not begun may replace it only when all
-//! answer, none has begun and a founder shows a new incarnation (its directory was
-//! wiped), twice in a row; from then on it refuses the old set, durably. A node that had already begun
-//! the old one learns from the refusals that it can never have a majority, and starts
-//! afresh (`abandon`). A node whose name a begun cluster knows under another
-//! incarnation asks to be let back in (`join`).
+//! A node that has persisted an initial cluster but not bootstrapped it may replace it only when, in two consecutive
+//! rounds, all peers respond, none has bootstrapped, and an initial member has a new incarnation because its directory
+//! was wiped. From then on the node durably rejects the old list. A node that had already bootstrapped the old list
+//! learns from these rejections that it can never have a majority, and starts over (`must_abandon`). A node that a
+//! running cluster lists under another incarnation rejoins it (`join`).
 //!
-//! `decide` is pure and explored exhaustively by its tests; `run` asks, acts and says
-//! what it waits for.
+//! `decide` is pure, and `explore` tests it exhaustively. `run` sends the hellos, carries out the decisions and logs
+//! what the node is waiting for.
 
 pub mod decide;
 mod explore;

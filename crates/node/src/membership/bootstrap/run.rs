@@ -1,4 +1,4 @@
-//! Asks the peers, decides, acts, until this directory holds a cluster's log.
+//! The bootstrap loop: polls the peers and carries out each decision, until this directory holds a cluster's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,30 +13,30 @@ use bellwether_base::types::{ClusterId, Incarnation, MemberId};
 use bellwether_raft::Consensus;
 use bellwether_wal::{Log, Vote};
 
-use super::decide::{Acquaintance, Answer, Me, NoAnswer, Step, must_abandon};
-use super::founding::{FoundingSet, member_id};
-use crate::membership::arbiter::{Arbiter, Found, Link, Newcomer};
+use super::decide::{DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step, must_abandon};
+use super::founding::{InitialCluster, member_id};
+use crate::membership::arbiter::{Arbiter, EmptyNode, Link, ProbeResult};
 use crate::membership::changes::join;
 use crate::membership::directory::identity::{Identity, Membership, Origin};
 use crate::membership::discovery::hello::{Hello, LocalNode};
 use crate::membership::discovery::refused;
 use crate::membership::guard::Guard;
 
-/// Between two rounds of questions.
-const ROUND: Duration = Duration::from_millis(60);
-/// Once something has been waited for this long, rounds become slower.
+/// The delay between two rounds of hellos.
+const ROUND_INTERVAL: Duration = Duration::from_millis(60);
+/// After this long, the rounds slow down.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
-const SLOW_ROUND: Duration = Duration::from_millis(500);
-/// Nodes that are started together find each other before anybody is told what they wait for.
-const UNTOLD: Duration = Duration::from_secs(1);
-/// Between two lines in the log that say the same.
-const REMIND: Duration = Duration::from_secs(15);
+const SLOW_ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Waiting is not logged before this delay, in which nodes that were started together find each other.
+const LOG_DELAY: Duration = Duration::from_secs(1);
+/// The interval at which an unchanged reason for waiting is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Every peer URL with its answer.
-pub type Hellos = [(String, Result<Hello, NoAnswer>)];
+/// Every peer URL with its response.
+pub type Hellos = [(String, Result<Hello, NoResponse>)];
 
-/// One round: every URL, asked at the same time.
-pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<Hello, NoAnswer>)> {
+/// Runs one round: sends a hello to all URLs concurrently.
+pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<Hello, NoResponse>)> {
     let ask = |url: &String| {
         let url = url.clone();
         async move {
@@ -45,31 +45,31 @@ pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<
         }
     };
     let hellos = join_all(urls.iter().map(ask)).await;
-    let mut acquaintances = local.acquaintances.lock();
-    for (url, Hello { answer, .. }) in heard(&hellos) {
-        acquaintances.retain(|known| known.url != *url);
-        acquaintances.push(Acquaintance {
+    let mut discovered_peers = local.discovered_peers.lock();
+    for (url, Hello { response, .. }) in responded(&hellos) {
+        discovered_peers.retain(|known| known.url != *url);
+        discovered_peers.push(DiscoveredPeer {
             url: url.clone(),
-            name: answer.name.clone(),
-            incarnation: answer.incarnation,
+            name: response.name.clone(),
+            incarnation: response.incarnation,
         });
     }
     hellos
 }
 
-/// The peers that have answered.
-pub fn heard(hellos: &Hellos) -> impl Iterator<Item = (&String, &Hello)> {
+/// The peers that have responded.
+pub fn responded(hellos: &Hellos) -> impl Iterator<Item = (&String, &Hello)> {
     hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)))
 }
 
-pub fn answers(hellos: &Hellos) -> Vec<(String, Result<Answer, NoAnswer>)> {
-    let answer = |hello: &Result<Hello, NoAnswer>| hello.clone().map(|hello| hello.answer);
-    hellos.iter().map(|(url, hello)| (url.clone(), answer(hello))).collect()
+pub fn responses(hellos: &Hellos) -> Vec<(String, Result<PeerResponse, NoResponse>)> {
+    let response = |hello: &Result<Hello, NoResponse>| hello.clone().map(|hello| hello.response);
+    hellos.iter().map(|(url, hello)| (url.clone(), response(hello))).collect()
 }
 
-fn me(local: &LocalNode, known_before: BTreeSet<Incarnation>) -> Me {
+fn me(local: &LocalNode, known_before: BTreeSet<Incarnation>) -> LocalState {
     let identity = local.identity.lock();
-    Me {
+    LocalState {
         name: identity.name.clone(),
         incarnation: identity.incarnation,
         advertise: local.config.advertise_url.clone(),
@@ -82,22 +82,22 @@ fn me(local: &LocalNode, known_before: BTreeSet<Incarnation>) -> Me {
     }
 }
 
-/// Says what is waited for, once a start takes long: when it changes, and now and then.
-struct Waiting {
+/// Logs what a slow bootstrap is waiting for, whenever the reason changes and periodically in between.
+struct WaitLogger {
     since: tokio::time::Instant,
-    said: Option<(String, tokio::time::Instant)>,
+    last_logged: Option<(String, tokio::time::Instant)>,
 }
 
-impl Waiting {
+impl WaitLogger {
     async fn wait(&mut self, health: &Health, why: String) {
-        let again = self.said.as_ref().filter(|(said, _)| *said == why);
-        if self.since.elapsed() > UNTOLD && again.is_none_or(|(_, at)| at.elapsed() > REMIND) {
+        let again = self.last_logged.as_ref().filter(|(last_logged, _)| *last_logged == why);
+        if self.since.elapsed() > LOG_DELAY && again.is_none_or(|(_, at)| at.elapsed() > LOG_INTERVAL) {
             tracing::info!("{}{why}", if again.is_some() { "still " } else { "" });
-            self.said = Some((why.clone(), tokio::time::Instant::now()));
+            self.last_logged = Some((why.clone(), tokio::time::Instant::now()));
         }
         health.wait_for(why);
         let slow = self.since.elapsed() > SLOW_AFTER;
-        tokio::time::sleep(if slow { SLOW_ROUND } else { ROUND }).await;
+        tokio::time::sleep(if slow { SLOW_ROUND_INTERVAL } else { ROUND_INTERVAL }).await;
     }
 }
 
@@ -110,14 +110,14 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Returns when the directory holds a cluster's log: founded, joined again, or from
-    /// before.
+    /// Returns when the directory holds a cluster's log, because the node has bootstrapped, has joined, or already was
+    /// a member.
     pub async fn find_cluster(&self) -> Result<(ClusterId, MemberId), Exit> {
         let local = &*self.local;
-        let mut waiting = Waiting { since: tokio::time::Instant::now(), said: None };
+        let mut waiting = WaitLogger { since: tokio::time::Instant::now(), last_logged: None };
         loop {
-            if let Some(begun) = local.identity.lock().begun() {
-                return Ok(begun);
+            if let Some(bootstrapped) = local.identity.lock().begun() {
+                return Ok(bootstrapped);
             }
             let etcd = local.identity.lock().etcd.clone();
             if let Some(etcd) = etcd {
@@ -130,15 +130,15 @@ impl Bootstrap {
             match step {
                 Step::Wait(why) => waiting.wait(&self.health, why).await,
                 Step::Record { set, refuse } => self.record(set, refuse).map_err(Exit::failed)?,
-                Step::Begin => self.begin().await.map_err(Exit::failed)?,
+                Step::Bootstrap => self.seed_cluster().await.map_err(Exit::failed)?,
                 Step::Join(cluster) => match join::ask(local, cluster, &hellos).await? {
-                    join::Asked::Accepted(member) => {
-                        let reports = heard(&hellos).filter_map(|(_, hello)| hello.report.as_ref());
+                    join::JoinOutcome::Accepted(member) => {
+                        let reports = responded(&hellos).filter_map(|(_, hello)| hello.report.as_ref());
                         let backup =
                             reports.filter(|it| it.cluster == cluster).find_map(|it| it.contents.backup);
                         self.persist_join(cluster, member, backup).await.map_err(Exit::failed)?
                     }
-                    join::Asked::Wait(why) => waiting.wait(&self.health, why).await,
+                    join::JoinOutcome::Wait(why) => waiting.wait(&self.health, why).await,
                 },
                 Step::Fail(why) => return Err(Exit::Failed(why)),
             }
@@ -146,113 +146,114 @@ impl Bootstrap {
     }
 
     /// Asks all nodes that may have a cluster for this one, and lets the arbiter decide.
-    async fn search(&self, uptime: Duration) -> (Step, Vec<(String, Result<Hello, NoAnswer>)>) {
+    async fn search(&self, uptime: Duration) -> (Step, Vec<(String, Result<Hello, NoResponse>)>) {
         let local = &*self.local;
         let config = &local.config;
-        let known_before = local.acquaintances.lock().iter().map(|known| known.incarnation).collect();
+        let known_before = local.discovered_peers.lock().iter().map(|known| known.incarnation).collect();
         let Identity { departure, mut kept, incarnation, .. } = local.identity.lock().clone();
 
         let mut others: BTreeMap<String, Link> = self.guard.callers().into_iter().collect();
         for url in departure.iter().flat_map(|departure| &departure.urls) {
             others.entry(url.clone()).or_default();
         }
-        // A peer may call from an address that is written in another way, so its calls count for every answer of it.
+        // A peer may call from an address that is written in another way, so its calls count for all its responses.
         let calls = others.clone();
         others.retain(|url, _| !config.peers.contains(url));
         let asking = join_all(others.keys().map(|url| local.ask(url)));
-        let (mut hellos, answers) = join(ask_all(local, &config.peers), asking).await;
-        for (url, hello) in others.keys().zip(answers) {
+        let (mut hellos, responses) = join(ask_all(local, &config.peers), asking).await;
+        for (url, hello) in others.keys().zip(responses) {
             // A caller that does not know its own address may name this node's.
-            let hello = hello.filter(|hello| hello.answer.incarnation != incarnation);
-            hellos.push((url.clone(), hello.ok_or(NoAnswer::Silent)));
+            let hello = hello.filter(|hello| hello.response.incarnation != incarnation);
+            hellos.push((url.clone(), hello.ok_or(NoResponse::Silent)));
         }
 
         let link = |url: &String, hello: Option<&Hello>| {
             let mut link = Link { is_in_settings: config.peers.contains(url), ..Link::default() };
             let is_same =
-                |other: &Hello| hello.is_some_and(|it| it.answer.incarnation == other.answer.incarnation);
-            let aliases = heard(&hellos).filter(|(_, other)| is_same(other));
+                |other: &Hello| hello.is_some_and(|it| it.response.incarnation == other.response.incarnation);
+            let aliases = responded(&hellos).filter(|(_, other)| is_same(other));
             aliases.filter_map(|(alias, _)| calls.get(alias)).for_each(|call| link.merge(*call));
             link
         };
-        let found = hellos.iter().map(|(url, hello)| Found {
+        let found = hellos.iter().map(|(url, hello)| ProbeResult {
             url: url.clone(),
             link: link(url, hello.as_ref().ok()),
-            answer: hello.clone().map(|hello| hello.answer),
+            response: hello.clone().map(|hello| hello.response),
             report: hello.as_ref().ok().and_then(|hello| hello.report.clone()),
             kept: hello.as_ref().map(|hello| hello.kept.clone()).unwrap_or_default(),
         });
-        let found: Vec<Found> = found.collect();
+        let found: Vec<ProbeResult> = found.collect();
 
-        // An operator who moves such a subdirectory away has decided about it.
+        // An operator who has moved such a subdirectory away has dealt with its data.
         kept.retain(|place| !local.disk.list(place).is_ok_and(|files| files.is_empty()));
         local.identity.lock().kept.clone_from(&kept);
         let is_exposed = config.advertise_url.is_some() || !config.listens_on_loopback();
-        let newcomer = Newcomer { me: me(local, known_before), departure, kept, is_exposed, uptime };
-        (Arbiter::on_search(&newcomer, &found), hellos)
+        let empty_node = EmptyNode { me: me(local, known_before), departure, kept, is_exposed, uptime };
+        (Arbiter::on_search(&empty_node, &found), hellos)
     }
 
-    fn record(&self, set: FoundingSet, refuse: Option<ClusterId>) -> io::Result<()> {
+    fn record(&self, set: InitialCluster, refuse: Option<ClusterId>) -> io::Result<()> {
         if let Some(cluster) = refuse {
             tracing::warn!(
-                "giving up the founding set of cluster {cluster}: a founder returned with an empty directory"
+                "giving up the initial membership of cluster {cluster}: an initial member returned with an empty directory"
             );
             self.local.identity.lock().refuse(cluster);
         }
-        let names: Vec<&str> = set.iter().map(|founder| founder.name.as_str()).collect();
-        tracing::info!("Agreed to found cluster {} with {}", set.cluster(), names.join(", "));
+        let names: Vec<&str> = set.iter().map(|initial_member| initial_member.name.as_str()).collect();
+        tracing::info!("Agreed to bootstrap cluster {} with {}", set.cluster(), names.join(", "));
         self.local.change_identity(|identity| identity.membership = Membership::Agreed(set))
     }
 
-    /// The log first, then the word that it is there: a crash in between leaves a seed that
-    /// the next start throws away.
-    async fn begin(&self) -> io::Result<()> {
+    /// Seeds the log before the identity records that it exists. A crash in between leaves a seed entry that the next
+    /// boot discards.
+    async fn seed_cluster(&self) -> io::Result<()> {
         let Some(set) = self.local.identity.lock().founders().cloned() else {
-            return Err(io::Error::other("nothing to begin: no founding set is recorded"));
+            return Err(io::Error::other("cannot bootstrap: no initial cluster is recorded"));
         };
         bellwether_raft::seed(&self.log, &set.members()).await?;
         self.local.change_identity(|identity| {
             let cluster = set.cluster();
             let member = member_id(cluster, &identity.name, identity.incarnation);
-            identity.membership = Membership::Begun { cluster, member, origin: Origin::Founder(set) };
+            identity.membership =
+                Membership::Bootstrapped { cluster, member, origin: Origin::InitialMember(set) };
             identity.departure = None;
         })
     }
 
-    /// A leader let this node in: from now on it is that member. `backup` is the one from which the cluster was restored.
+    /// Persists the member id that a leader has assigned. `backup` is the digest of the backup from which the cluster
+    /// was restored.
     pub async fn persist_join(
         &self,
         cluster: ClusterId,
         member: MemberId,
         backup: Option<u64>,
     ) -> io::Result<()> {
-        // A record in the log says that there is one: a begun directory without it has lost
-        // its memory and must not start.
+        // The vote makes the log non-blank. A member with a blank log has lost its state, and must not start.
         self.log.save_vote(Vote { term: 0, voted_for: member.0, committed: false }).await?;
         self.local.change_identity(|identity| {
-            if let Some(given_up) = identity.founders().map(FoundingSet::cluster) {
+            if let Some(given_up) = identity.founders().map(InitialCluster::cluster) {
                 identity.refuse(given_up);
             }
-            identity.membership = Membership::Begun { cluster, member, origin: Origin::Joined };
+            identity.membership = Membership::Bootstrapped { cluster, member, origin: Origin::Joined };
             identity.departure = None;
             identity.restore = backup.map(|digest| Restore { digest, ..Restore::default() });
         })
     }
 
-    /// Returns if this node has begun a cluster that can never have a majority, and in which nothing was ever done.
+    /// Returns only if this node has bootstrapped a cluster that can never have a majority, and has committed nothing.
     pub async fn until_abandoned(&self, consensus: &Consensus) -> Exit {
         let local = &*self.local;
-        let founders = local.identity.lock().founders().cloned();
+        let initial_members = local.identity.lock().founders().cloned();
         let has_only_seed = || self.log.last_id().is_some_and(|last| last.index == 0);
-        while let Some(set) = founders.as_ref().filter(|_| has_only_seed()) {
-            tokio::time::sleep(SLOW_ROUND).await;
+        while let Some(set) = initial_members.as_ref().filter(|_| has_only_seed()) {
+            tokio::time::sleep(SLOW_ROUND_INTERVAL).await;
             if consensus.leader().is_some() {
                 continue;
             }
             let hellos = ask_all(local, &local.config.peers).await;
-            if has_only_seed() && must_abandon(&me(local, BTreeSet::new()), set, &answers(&hellos)) {
+            if has_only_seed() && must_abandon(&me(local, BTreeSet::new()), set, &responses(&hellos)) {
                 tracing::warn!(
-                    "cluster {} can never have a majority, because founders gave it up. Starting again with an empty state",
+                    "cluster {} can never have a majority, because initial members gave it up. Starting again with an empty state",
                     set.cluster()
                 );
                 let abandoned = local.change_identity(|identity| {
@@ -276,7 +277,7 @@ mod tests {
     use super::*;
     use crate::Node;
     use crate::config::{Config, Settings};
-    use crate::membership::bootstrap::founding::Founder;
+    use crate::membership::bootstrap::founding::InitialMember;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::env::{Security, Threads, Workers, World, clock, net};
 
@@ -304,17 +305,17 @@ mod tests {
         Node::open(config(), world, Arc::default())
     }
 
-    /// The disk of a node that has written its founding set down: itself.
+    /// The disk of a node that has persisted an initial cluster with itself as the only member.
     async fn agreed() -> FakeDisk {
         let disk = FakeDisk::new();
         let node = open(&disk).expect("opens");
         let mut identity = node.shared.local.identity.lock();
-        let me = Founder {
+        let me = InitialMember {
             name: identity.name.clone(),
             incarnation: identity.incarnation,
             url: "http://127.0.0.1:4000".to_owned(),
         };
-        identity.membership = Membership::Agreed(FoundingSet::new(vec![me]));
+        identity.membership = Membership::Agreed(InitialCluster::new(vec![me]));
         identity.save(&disk).expect("saved");
         drop(identity);
         disk.kill();
@@ -322,49 +323,50 @@ mod tests {
     }
 
     #[derive(Clone, Copy, Debug)]
-    enum Way {
-        Begin,
+    enum Transition {
+        Bootstrap,
         PersistJoin,
     }
 
-    /// Cuts the power at one operation of the step and at one of the start after it; false
-    /// when the step was over before that.
-    async fn cut_at(way: Way, operations: u64, seed: u64) -> bool {
+    /// Cuts the power at one disk operation of the step, and at one of the next boot. Returns false if the step
+    /// finished first.
+    async fn cut_at(transition: Transition, operations: u64, seed: u64) -> bool {
         let mut rng = SmallRng::seed_from_u64(seed);
         let disk = agreed().await;
         let node = open(&disk).expect("opens");
         disk.stop_after(operations);
-        let done = match way {
-            Way::Begin => node.shared.bootstrap.begin().await,
-            Way::PersistJoin => node.shared.bootstrap.persist_join(ClusterId(1), MemberId(2), None).await,
+        let done = match transition {
+            Transition::Bootstrap => node.shared.bootstrap.seed_cluster().await,
+            Transition::PersistJoin => {
+                node.shared.bootstrap.persist_join(ClusterId(1), MemberId(2), None).await
+            }
         };
         let cut = disk.stopped();
         disk.crash(&mut rng);
         disk.stop_after(seed * 5);
         drop(open(&disk));
         disk.crash(&mut rng);
-        let told = format!("{way:?}, cut at {operations}, seed {seed}");
-        let node = open(&disk).unwrap_or_else(|error| panic!("{told}: {error}"));
-        let begun = node.shared.local.identity.lock().begun().is_some();
-        assert!(begun || done.is_err(), "{told}: what was begun is forgotten");
+        let context = format!("{transition:?}, cut at {operations}, seed {seed}");
+        let node = open(&disk).unwrap_or_else(|error| panic!("{context}: {error}"));
+        let bootstrapped = node.shared.local.identity.lock().begun().is_some();
+        assert!(bootstrapped || done.is_err(), "{context}: the bootstrap was lost");
         let log = &node.shared.log;
         let remembers = log.vote().is_some() || log.last_id().is_some();
-        assert_eq!(begun, remembers, "{told}: the word and the log do not fit");
+        assert_eq!(bootstrapped, remembers, "{context}: the identity and the log disagree");
         cut
     }
 
-    /// The log first, then the word that it is there: whenever the power goes, a node has
-    /// both or neither.
+    /// After a power loss at any point, a node has both a log and an identity that names its cluster, or neither.
     #[tokio::test]
     async fn a_begun_node_has_its_log_wherever_the_power_goes() {
-        for way in [Way::Begin, Way::PersistJoin] {
+        for transition in [Transition::Bootstrap, Transition::PersistJoin] {
             for operations in 0.. {
                 let mut cut = false;
                 for seed in 0..6 {
-                    cut |= cut_at(way, operations, seed).await;
+                    cut |= cut_at(transition, operations, seed).await;
                 }
                 if !cut {
-                    assert!(operations >= 7, "{way:?} takes {operations} operations");
+                    assert!(operations >= 7, "{transition:?} takes {operations} operations");
                     break;
                 }
             }

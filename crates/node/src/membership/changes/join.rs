@@ -1,15 +1,15 @@
 //! Joins a node with an empty data directory to a running cluster.
 //!
-//! It asks the leader, which lets it in as a learner, in one of three places:
+//! The node asks the leader, which adds it as a learner in one of three slots:
 //!
-//! - that of its former self, whose disk was lost: under the old name it is a new member, for it must
-//!   not vote as if it remembered. It has to answer at the old self's address, so that nobody else can
-//!   be alive there, and the other voters alone must be a majority;
-//! - that of a member which an operator has added by its address, or which an etcd had whose data the cluster
-//!   has taken over (`takeover`);
-//! - a new one, if it was started to join (`JOIN`).
+//! - The slot of its previous incarnation, whose disk was lost. The node keeps the name but becomes a new member,
+//!   because it has forgotten its votes. It must respond at the old member's address, which proves that the old process
+//!   is not running there, and the other voters alone must be a majority.
+//! - The slot of a member that an operator has added by URL, or that belonged to an etcd cluster whose data was taken
+//!   over (`takeover`).
+//! - A new slot, if the node was started with `JOIN`.
 //!
-//! Once the learner has everything, the leader lets it vote (`changes`).
+//! The leader promotes the learner once it has caught up (`changes`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,27 +23,29 @@ use bellwether_raft::types::{Aim, Member};
 use bellwether_raft::view::{MemberView, View};
 
 use crate::membership::bootstrap::founding::member_id;
-use crate::membership::bootstrap::run::{Hellos, heard};
+use crate::membership::bootstrap::run::{Hellos, responded};
 use crate::membership::changes::steps::{Cause, Step};
 use crate::membership::changes::{Members, leads_as_voter};
 use crate::membership::discovery::hello::{Hello, LocalNode};
 
 // ---- the newcomer's side
 
-/// What came of asking.
-pub enum Asked {
+/// The result of a join request that was not refused.
+pub enum JoinOutcome {
     Accepted(MemberId),
     Wait(String),
 }
 
-/// Asks the leader of `cluster`, starting with a member that said it has begun.
-pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<Asked, Exit> {
-    let begun = |hello: &&Hello| hello.answer.begun.as_ref().is_some_and(|begun| begun.cluster == cluster);
-    let members = heard(hellos).filter(|(_, hello)| begun(hello));
-    if let Some(why) = too_much_was_lost(local, cluster, hellos) {
-        return Ok(Asked::Wait(why));
+/// Sends a join request to the leader of `cluster`, which it finds through the members in `hellos`.
+pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<JoinOutcome, Exit> {
+    let bootstrapped = |hello: &&Hello| {
+        hello.response.bootstrapped.as_ref().is_some_and(|bootstrapped| bootstrapped.cluster == cluster)
+    };
+    let members = responded(hellos).filter(|(_, hello)| bootstrapped(hello));
+    if let Some(why) = explain_quorum_loss(local, cluster, hellos) {
+        return Ok(JoinOutcome::Wait(why));
     }
-    // The leader's address as the members know it; else any of them will say.
+    // Prefer the leader's address. Any other member will do too, because it redirects to the leader.
     let (mut url, mut leader_known) = (None, false);
     for (member_url, hello) in members {
         let leader = hello.leader.and_then(|leader| hello.urls.iter().find(|(id, _)| *id == leader));
@@ -52,12 +54,14 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
             (url, leader_known) = (Some(leader_url.clone()), true);
         }
     }
-    let Some(url) = url else { return Ok(Asked::Wait("waiting for the cluster to answer".to_owned())) };
+    let Some(url) = url else { return Ok(JoinOutcome::Wait("waiting for the cluster to answer".to_owned())) };
     // The arbiter chooses a cluster that does not list this node only if this node may be new there.
-    let mut listed =
-        heard(hellos).filter(|(_, hello)| begun(hello)).flat_map(|(_, hello)| &hello.answer.begun);
-    let is_listed = listed.any(|begun| begun.members.iter().any(|(name, _)| *name == local.config.name));
-    let reply = ask_member(local, &url, cluster, is_listed).await;
+    let mut listed = responded(hellos)
+        .filter(|(_, hello)| bootstrapped(hello))
+        .flat_map(|(_, hello)| &hello.response.bootstrapped);
+    let is_listed =
+        listed.any(|bootstrapped| bootstrapped.members.iter().any(|(name, _)| *name == local.config.name));
+    let reply = send_join_request(local, &url, cluster, is_listed).await;
     Ok(match reply {
         Ok(join_reply::Result::Accepted(member)) => {
             tracing::warn!(
@@ -65,35 +69,35 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
                 local.config.name,
                 MemberId(member)
             );
-            Asked::Accepted(MemberId(member))
+            JoinOutcome::Accepted(MemberId(member))
         }
         Ok(join_reply::Result::LeaderUrl(leader)) => {
-            Asked::Wait(format!("waiting for the leader at {leader} to accept this node"))
+            JoinOutcome::Wait(format!("waiting for the leader at {leader} to accept this node"))
         }
-        Ok(join_reply::Result::Wait(why)) => Asked::Wait(format!("waiting to join: {why}")),
+        Ok(join_reply::Result::Wait(why)) => JoinOutcome::Wait(format!("waiting to join: {why}")),
         Ok(join_reply::Result::Refused(why)) => return Err(Exit::Failed(why)),
-        Err(why) => Asked::Wait(format!("waiting for {url}: {why}")),
+        Err(why) => JoinOutcome::Wait(format!("waiting for {url}: {why}")),
     })
 }
 
-/// When so many directories are empty that no majority remembers the cluster, nobody can
-/// let anybody in.
-fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Option<String> {
-    let hellos = || heard(hellos).map(|(_, hello)| hello);
-    let answers = || hellos().map(|hello| &hello.answer);
-    // A member that was not filled yet names nobody, or those of long ago.
+/// Explains why no node can join, if so many data directories are empty that the cluster has lost its quorum.
+fn explain_quorum_loss(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Option<String> {
+    let hellos = || responded(hellos).map(|(_, hello)| hello);
+    let responses = || hellos().map(|hello| &hello.response);
+    // A member that has not caught up yet lists no members, or outdated ones.
     let newest = hellos()
-        .filter_map(|hello| Some((hello.committed, hello.answer.begun.as_ref()?)))
-        .filter(|(_, begun)| begun.cluster == cluster && !begun.members.is_empty())
+        .filter_map(|hello| Some((hello.committed, hello.response.bootstrapped.as_ref()?)))
+        .filter(|(_, bootstrapped)| bootstrapped.cluster == cluster && !bootstrapped.members.is_empty())
         .max_by_key(|(committed, _)| *committed);
-    let (_, begun) = newest?;
+    let (_, bootstrapped) = newest?;
     let me = (local.config.name.clone(), local.identity.lock().incarnation);
     // A rejoined node is listed under both its old and its new incarnation.
     let is_lost = |name: &&MemberName| {
-        let alive = answers().map(|answer| (answer.name.clone(), answer.incarnation)).chain([me.clone()]);
-        alive.filter(|(alive, _)| alive == *name).any(|alive| !begun.members.contains(&alive))
+        let alive =
+            responses().map(|response| (response.name.clone(), response.incarnation)).chain([me.clone()]);
+        alive.filter(|(alive, _)| alive == *name).any(|alive| !bootstrapped.members.contains(&alive))
     };
-    let names: BTreeSet<&MemberName> = begun.members.iter().map(|(name, _)| name).collect();
+    let names: BTreeSet<&MemberName> = bootstrapped.members.iter().map(|(name, _)| name).collect();
     let (members, lost) = (names.len(), names.iter().copied().filter(is_lost).count());
     (members - lost < members / 2 + 1).then(|| {
         format!(
@@ -102,7 +106,7 @@ fn too_much_was_lost(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> 
     })
 }
 
-async fn ask_member(
+async fn send_join_request(
     local: &LocalNode,
     url: &str,
     cluster: ClusterId,
@@ -138,11 +142,11 @@ fn refused(why: impl Into<String>) -> join_reply::Result {
     join_reply::Result::Refused(why.into())
 }
 
-/// Who asks, parsed.
-struct Newcomer {
+/// A parsed join request.
+struct JoiningNode {
     name: MemberName,
     incarnation: Incarnation,
-    /// Where it may be reached, the best first.
+    /// The candidate URLs of the node, best first.
     urls: Vec<String>,
     is_new: bool,
     stays_learner: bool,
@@ -150,7 +154,7 @@ struct Newcomer {
     etcd_member: u64,
 }
 
-impl Newcomer {
+impl JoiningNode {
     /// `from` is the caller's IP address.
     fn parse(config: &Config, request: &pb::JoinRequest, from: Option<IpAddr>) -> Option<Self> {
         let me = request.me.as_ref()?;
@@ -171,20 +175,20 @@ impl Newcomer {
         Member { name: self.name.clone(), url: url.to_owned(), incarnation: self.incarnation, aim }
     }
 
-    async fn answers_at(&self, local: &LocalNode, url: &str) -> bool {
-        local.ask(url).await.is_some_and(|hello| hello.answer.incarnation == self.incarnation)
+    async fn responds_at(&self, local: &LocalNode, url: &str) -> bool {
+        local.ask(url).await.is_some_and(|hello| hello.response.incarnation == self.incarnation)
     }
 }
 
-/// A place in the membership, and who leaves it for that.
-struct Place {
+/// The entry that a joining node gets in the membership, and the learners that it replaces.
+struct Slot {
     id: MemberId,
     member: Member,
     dropped: BTreeSet<MemberId>,
 }
 
-/// Answers a node that asks to be let in. Once it is accepted it is a member. `members` is `None` as long as
-/// this node has no cluster.
+/// Handles a join request. An accepted node is a member from then on. `members` is `None` until this node has a
+/// cluster.
 pub async fn let_in(
     members: Option<&Members>,
     request: pb::JoinRequest,
@@ -194,7 +198,7 @@ pub async fn let_in(
         Some(members) => add_learner(members, &request, from).await,
         None => Err(wait("this node is starting")),
     };
-    let result = added.map_or_else(|answer| answer, |accepted| join_reply::Result::Accepted(accepted.0));
+    let result = added.map_or_else(|response| response, |accepted| join_reply::Result::Accepted(accepted.0));
     pb::JoinReply { result: Some(result) }
 }
 
@@ -204,13 +208,13 @@ async fn add_learner(
     from: Option<IpAddr>,
 ) -> Result<MemberId, join_reply::Result> {
     let Members { local, consensus, .. } = members;
-    let newcomer = Newcomer::parse(&local.config, request, from);
-    let newcomer = newcomer.ok_or_else(|| refused("malformed request"))?;
+    let joiner = JoiningNode::parse(&local.config, request, from);
+    let joiner = joiner.ok_or_else(|| refused("malformed request"))?;
     let cluster = consensus.options().cluster;
     if request.cluster != cluster.0 {
         return Err(refused(format!("this is cluster {cluster}")));
     }
-    let Ok(_alone) = members.changing.try_lock() else {
+    let Ok(_change_guard) = members.changing.try_lock() else {
         return Err(wait("another change of the membership is in progress"));
     };
     let view = consensus.view();
@@ -223,13 +227,13 @@ async fn add_learner(
             None => wait("the cluster has no leader"),
         });
     }
-    if let Some(known) = view.members.iter().find(|member| member.incarnation == newcomer.incarnation) {
+    if let Some(known) = view.members.iter().find(|member| member.incarnation == joiner.incarnation) {
         return Ok(known.id);
     }
     if !view.membership_committed || view.joint || !leads_as_voter(consensus.me(), &view) {
         return Err(wait("a change of the membership is in progress"));
     }
-    let Place { id, member, dropped } = find_place(local, cluster, &view, &newcomer).await?;
+    let Slot { id, member, dropped } = find_slot(local, cluster, &view, &joiner).await?;
     tracing::warn!(
         "{} joins at {} as a learner (member {id}), and receives the data",
         member.name,
@@ -239,53 +243,53 @@ async fn add_learner(
     joined.map(|()| id).map_err(|why| wait(why.to_string()))
 }
 
-async fn find_place(
+async fn find_slot(
     local: &LocalNode,
     cluster: ClusterId,
     view: &View,
-    newcomer: &Newcomer,
-) -> Result<Place, join_reply::Result> {
-    let id = member_id(cluster, &newcomer.name, newcomer.incarnation);
-    let namesakes = || view.members.iter().filter(|member| member.name == newcomer.name);
-    let learners = || namesakes().filter(|member| !member.voter);
-    if let Some(old) = namesakes().find(|member| member.voter).or_else(|| learners().next()) {
+    joiner: &JoiningNode,
+) -> Result<Slot, join_reply::Result> {
+    let id = member_id(cluster, &joiner.name, joiner.incarnation);
+    let same_name = || view.members.iter().filter(|member| member.name == joiner.name);
+    let learners = || same_name().filter(|member| !member.voter);
+    if let Some(old) = same_name().find(|member| member.voter).or_else(|| learners().next()) {
         let aim = if old.voter { Aim::Replace(old.id) } else { old.aim };
         if old.voter {
             check_quorum_without(view, old)?;
         }
-        is_at_its_place(local, old, newcomer).await?;
+        check_same_address(local, old, joiner).await?;
         let dropped = learners().map(|learner| learner.id).collect();
-        return Ok(Place { id, member: newcomer.member(&old.url, aim), dropped });
+        return Ok(Slot { id, member: joiner.member(&old.url, aim), dropped });
     }
     let dropped = BTreeSet::new();
     for awaited in view.members.iter().filter(|member| !member.has_started()) {
         // A member of etcd may start as a node of ours at another address.
-        let moved = newcomer.urls.iter().filter(|_| newcomer.etcd_member == awaited.id.0);
+        let moved = joiner.urls.iter().filter(|_| joiner.etcd_member == awaited.id.0);
         for url in std::iter::once(&awaited.url).chain(moved) {
-            if newcomer.answers_at(local, url).await {
-                return Ok(Place { id: awaited.id, member: newcomer.member(url, awaited.aim), dropped });
+            if joiner.responds_at(local, url).await {
+                return Ok(Slot { id: awaited.id, member: joiner.member(url, awaited.aim), dropped });
             }
         }
     }
-    if !newcomer.is_new {
+    if !joiner.is_new {
         let names: Vec<&str> = view.members.iter().map(|member| member.name.as_str()).collect();
         return Err(refused(format!(
             "the cluster has no member {}; its members are {}. To add this node as a new member, start it with --join",
-            newcomer.name,
+            joiner.name,
             names.join(", ")
         )));
     }
-    let aim = if newcomer.stays_learner { Aim::Learn } else { Aim::Vote };
-    for url in &newcomer.urls {
-        if newcomer.answers_at(local, url).await {
-            return Ok(Place { id, member: newcomer.member(url, aim), dropped });
+    let aim = if joiner.stays_learner { Aim::Learn } else { Aim::Vote };
+    for url in &joiner.urls {
+        if joiner.responds_at(local, url).await {
+            return Ok(Slot { id, member: joiner.member(url, aim), dropped });
         }
     }
     Err(wait(format!(
         "{} cannot reach {} at {}: set ADVERTISE_URL to the URL at which the other nodes reach this node, and check that it listens there",
         local.config.name,
-        newcomer.name,
-        newcomer.urls.join(" or ")
+        joiner.name,
+        joiner.urls.join(" or ")
     )))
 }
 
@@ -301,21 +305,21 @@ fn check_quorum_without(view: &View, old: &MemberView) -> Result<(), join_reply:
     )))
 }
 
-/// The newcomer must be what answers at the old self's address.
-async fn is_at_its_place(
+/// Checks that the joining node is the process at the address of its previous incarnation.
+async fn check_same_address(
     local: &LocalNode,
     old: &MemberView,
-    newcomer: &Newcomer,
+    joiner: &JoiningNode,
 ) -> Result<(), join_reply::Result> {
-    match local.ask(&old.url).await.map(|hello| hello.answer) {
-        Some(answer) if answer.incarnation == newcomer.incarnation => Ok(()),
-        Some(answer) if answer.incarnation == old.incarnation => Err(refused(format!(
+    match local.ask(&old.url).await.map(|hello| hello.response) {
+        Some(response) if response.incarnation == joiner.incarnation => Ok(()),
+        Some(response) if response.incarnation == old.incarnation => Err(refused(format!(
             "{} is running at {}, and a second process must not use its name. Give this node another NODE_ID, or stop the other one first",
             old.name, old.url
         ))),
-        Some(answer) => Err(refused(format!(
+        Some(response) => Err(refused(format!(
             "{} has the address {}, but {} answers there with another directory: start {} at its own address",
-            old.name, old.url, answer.name, old.name
+            old.name, old.url, response.name, old.name
         ))),
         None => Err(wait(format!(
             "{} has the address {}, but nothing answers there: start it at that address",

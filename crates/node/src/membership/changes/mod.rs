@@ -1,8 +1,8 @@
-//! Changes of who is in the cluster, one at a time, by the leader.
+//! Membership changes, which the leader makes one at a time.
 //!
-//! An operator adds, removes, promotes and moves members ([`Members::change`]). A new member
-//! begins as a learner, which counts for no majority: so no change can take the majority away from
-//! those who have it. The leader lets a learner vote once it has everything ([`Members::look_after`]).
+//! An operator adds, removes, promotes and moves members ([`Members::change`]). A new member starts as a learner, which
+//! does not count towards the quorum, so adding one cannot cause quorum loss. The leader promotes the learner once it
+//! has caught up ([`Members::look_after`]).
 
 pub mod join;
 mod steps;
@@ -35,14 +35,14 @@ use bellwether_raft::{Consensus, ProposeError};
 use crate::membership::changes::steps::{Cause, Step};
 use crate::membership::discovery::hello::LocalNode;
 
-/// Between two looks at what is left to do.
-const LOOK: Duration = Duration::from_millis(250);
-/// Between two questions who leads.
-const AGAIN: Duration = Duration::from_millis(50);
-/// A learner that lacks no more entries than this has nearly all: the rest comes within a moment.
-const NEARLY_ALL: u64 = 256;
+/// The interval at which the leader checks for pending membership changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay before a change is retried while there is no leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// A learner that lags by at most this many entries counts as caught up, because the rest arrives within a moment.
+const MAX_CAUGHT_UP_LAG: u64 = 256;
 
-/// A member that has not answered for so long may be gone for good.
+/// A member that has not responded for this long may be permanently lost.
 const LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// One member as this node knows it.
@@ -57,15 +57,15 @@ pub struct MemberStatus {
     pub voter: bool,
     /// It votes only when an operator promotes it.
     pub stays_learner: bool,
-    /// False for one that an operator has added and that never started: its name is temporary.
+    /// False if an operator has added the member and it has never started. Its name is then a placeholder.
     pub has_started: bool,
     /// On the leader: the last entry known to be on that member's disk.
     pub matched: Option<LogIndex>,
-    /// The measured round trip from this node. `None` for this node, and for a member that does not answer.
+    /// The measured RTT from this node. `None` for this node, and for a member that does not respond.
     pub round_trip: Option<Duration>,
     /// The snapshot that the member receives, as far as this node knows.
     pub snapshot: Option<SnapshotProgress>,
-    /// The version that it runs. `None`: it has not told this node yet.
+    /// The version that the member runs, or `None` if it has not reported one yet.
     pub version: Option<String>,
 }
 
@@ -86,16 +86,16 @@ impl MemberStatus {
         }
     }
 
-    /// The URL that clients are told, or the one for members if there is no other.
+    /// The advertised client URL, or the peer URL if there is none.
     pub fn client_url(&self) -> &str {
         first_http(&self.client_urls).unwrap_or(&self.url)
     }
 }
 
-/// What a change has led to.
+/// The result of a membership change.
 #[derive(Clone, Debug)]
 pub struct MembersChanged {
-    /// Whom it was about.
+    /// The member that was changed.
     pub member: MemberId,
     pub members: Vec<MemberStatus>,
 }
@@ -133,17 +133,17 @@ impl Members {
         view.members.iter().map(status).collect()
     }
 
-    /// Has the leader change the membership; waits for one while there is none.
+    /// Asks the leader to change the membership, and retries until `timeout` while there is no leader.
     pub async fn change(self: &Arc<Self>, change: Change, timeout: Duration) -> Result<MembersChanged> {
         let deadline = Instant::now() + timeout;
         loop {
             let changed = tokio::time::timeout_at(deadline, self.ask_leader(change.clone())).await;
             match changed.map_err(|_| Error::Unknown { why: format!("no answer within {timeout:?}") })? {
-                // Nothing was changed.
+                // Nothing was changed, so a retry is safe.
                 Err(Error::NotLeader { .. } | Error::NoQuorum { .. })
-                    if Instant::now() + AGAIN < deadline =>
+                    if Instant::now() + RETRY_INTERVAL < deadline =>
                 {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 changed => return changed,
             }
@@ -154,14 +154,15 @@ impl Members {
         let view = self.consensus.view();
         let leader = view.leading_member().ok_or_else(|| not_leader(&self.consensus))?;
         if leader.id != self.consensus.me() {
-            return self.pass_on(leader, change).await;
+            return self.forward_to_leader(leader, change).await;
         }
         let member = self.change_as_leader(change).await?;
         Ok(MembersChanged { member, members: self.list(&self.consensus.view()) })
     }
 
     async fn change_as_leader(self: &Arc<Self>, change: Change) -> Result<MemberId> {
-        // Who leaves hands over, and the next leader does it. Where nobody can take over, it has to.
+        // A leader that is being removed first transfers leadership, and the new leader commits the removal. If the
+        // transfer fails, this node removes itself.
         if change == Change::Remove(self.consensus.me().0)
             && self
                 .leader_transfer
@@ -171,13 +172,13 @@ impl Members {
         {
             return Err(not_leader(&self.consensus));
         }
-        // It goes on when nobody waits for it any more: half a change is the worst.
+        // A separate task completes the change even if the caller is cancelled, so that it is not left half done.
         let members = self.clone();
-        let changed = tokio::spawn(async move { members.change_here(change).await }).await;
+        let changed = tokio::spawn(async move { members.change_locally(change).await }).await;
         changed.map_err(|error| Error::Unknown { why: error.to_string() })?
     }
 
-    async fn pass_on(&self, leader: &MemberView, change: Change) -> Result<MembersChanged> {
+    async fn forward_to_leader(&self, leader: &MemberView, change: Change) -> Result<MembersChanged> {
         let unknown = |why: String| Error::Unknown { why };
         let header = self.consensus.options().header_to(leader.id);
         let request = pb::ChangeMembersRequest { header: Some(header), change: Some(change) };
@@ -205,7 +206,7 @@ impl Members {
         }
     }
 
-    /// Answers a member that passed a change on.
+    /// Handles a change that another member has forwarded.
     pub async fn change_for(self: &Arc<Self>, change: Option<Change>) -> pb::ChangeMembersReply {
         let Some(change) = change else { return refused(Unfit::NotLeader, String::new()) };
         let result = match self.change_as_leader(change).await {
@@ -220,8 +221,8 @@ impl Members {
         pb::ChangeMembersReply { result: Some(result), membership: Some(membership) }
     }
 
-    async fn change_here(&self, change: Change) -> Result<MemberId> {
-        let _alone = self.changing.lock().await;
+    async fn change_locally(&self, change: Change) -> Result<MemberId> {
+        let _change_guard = self.changing.lock().await;
         let consensus = &self.consensus;
         let failed = |error: ProposeError| match error {
             ProposeError::NotLeader => not_leader(consensus),
@@ -235,20 +236,20 @@ impl Members {
         };
         let (id, step) = match change {
             Change::Add(new) => {
-                url_is_free(&view.members, &new.url, None)?;
+                check_url_is_free(&view.members, &new.url, None)?;
                 if new.replaces != 0 {
                     find(new.replaces)?;
                 }
                 let id = MemberId(u64::from_le_bytes(random::bytes()).max(1));
-                let added = awaited(&new)?;
+                let added = placeholder_member(&new)?;
                 if added.aim == Aim::Learn {
-                    may_have_another_learner(&view.members, self.local.config.max_learners)?;
+                    check_learner_limit(&view.members, self.local.config.max_learners)?;
                 }
                 (id, Step::Set(id, added, BTreeSet::new()))
             }
             Change::Move(MemberAddress { member, url }) => {
                 let member = find(member)?;
-                url_is_free(&view.members, &url, Some(member.id))?;
+                check_url_is_free(&view.members, &url, Some(member.id))?;
                 let moved = Member { url, ..member.member() };
                 (member.id, Step::Set(member.id, moved, BTreeSet::new()))
             }
@@ -257,7 +258,7 @@ impl Members {
                 let step = match member.voter {
                     true => {
                         if !is_planted(Bug::RemovedBlindly) {
-                            majority_answers(consensus, None, Some(member.id)).await?;
+                            check_quorum_responds(consensus, None, Some(member.id)).await?;
                         }
                         Step::Voters { promoted: None, removed: Some(member.id) }
                     }
@@ -270,11 +271,11 @@ impl Members {
                 if member.voter || member.aim != Aim::Learn {
                     return Err(unfit(Unfit::NotALearner, format!("{} is not a learner", member.name)));
                 }
-                if !has_nearly_all(consensus, member) {
+                if !is_caught_up(consensus, member) {
                     let why = format!("{} is not up to date, or does not answer", member.name);
                     return Err(unfit(Unfit::NotCaughtUp, why));
                 }
-                majority_answers(consensus, Some(member.id), None).await?;
+                check_quorum_responds(consensus, Some(member.id), None).await?;
                 (member.id, Step::Voters { promoted: Some(member.id), removed: None })
             }
         };
@@ -287,11 +288,11 @@ impl Members {
         Ok(id)
     }
 
-    /// On the leader: completes what a crash left half done, lets learners vote that have everything, and
-    /// puts the addresses of members that moved into the membership.
+    /// On the leader: completes changes that a crash has interrupted, promotes learners that have caught up, and writes
+    /// the new addresses of moved members to the membership.
     pub async fn look_after(self: Arc<Self>) {
         let mut silent = SilentMembers::default();
-        let mut ticks = self.consensus.ticks(LOOK);
+        let mut ticks = self.consensus.ticks(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             let view = self.consensus.view();
@@ -301,7 +302,7 @@ impl Members {
                 continue;
             }
             if self.local.config.autopilot {
-                silent.look(&self.consensus, &view);
+                silent.warn_about_lost(&self.consensus, &view);
             }
             if let Err(why) = self.next_step().await {
                 tracing::debug!("a change of the membership is not complete yet: {why}");
@@ -310,7 +311,7 @@ impl Members {
     }
 
     async fn next_step(&self) -> Result<(), ProposeError> {
-        let Ok(_alone) = self.changing.try_lock() else { return Ok(()) };
+        let Ok(_change_guard) = self.changing.try_lock() else { return Ok(()) };
         let consensus = &self.consensus;
         let view = self.complete_last_change().await?;
         let wants_to_vote = |member: &&MemberView| match member.aim {
@@ -318,7 +319,7 @@ impl Members {
             Aim::Vote | Aim::Replace(_) => true,
         };
         let learners = view.members.iter().filter(|member| !member.voter);
-        let Some(ready) = learners.filter(wants_to_vote).find(|learner| has_nearly_all(consensus, learner))
+        let Some(ready) = learners.filter(wants_to_vote).find(|learner| is_caught_up(consensus, learner))
         else {
             for (id, moved) in consensus.moved_members() {
                 self.take_step(Step::Set(id, moved, BTreeSet::new()), Cause::Cluster).await?;
@@ -332,14 +333,14 @@ impl Members {
         if replaced.is_some_and(|old| old.id == consensus.me())
             && self
                 .leader_transfer
-                .move_leader(None, Mover::Cluster, consensus.timing().allow(LOOK, 3))
+                .move_leader(None, Mover::Cluster, consensus.timing().allow(POLL_INTERVAL, 3))
                 .await
                 .is_ok()
         {
-            // The next leader goes on.
+            // The new leader continues the replacement.
             return Ok(());
         }
-        if majority_answers(consensus, Some(ready.id), replaced.map(|old| old.id)).await.is_err() {
+        if check_quorum_responds(consensus, Some(ready.id), replaced.map(|old| old.id)).await.is_err() {
             return Ok(());
         }
         let step = Step::Voters { promoted: Some(ready.id), removed: replaced.map(|old| old.id) };
@@ -349,8 +350,8 @@ impl Members {
         Ok(())
     }
 
-    /// Waits until the last change is committed, and does the second half of one that a crash has cut short.
-    /// Returns how things stand then, if this node may make the next change.
+    /// Waits until the last change is committed, and leaves a joint configuration that a crash has left behind. Returns
+    /// the resulting view if this node may make the next change.
     async fn complete_last_change(&self) -> Result<View, ProposeError> {
         let consensus = &self.consensus;
         let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
@@ -377,8 +378,8 @@ pub fn leads_as_voter(me: MemberId, view: &View) -> bool {
     view.engine_leads && view.leader == Some(me) && view.member(me).is_some_and(|me| me.voter)
 }
 
-/// A member that nobody has started yet; it brings its name with it.
-pub fn awaited(new: &NewMember) -> Result<Member> {
+/// A placeholder for a member that has not started yet. The node supplies its real name when it joins.
+pub fn placeholder_member(new: &NewMember) -> Result<Member> {
     let address = new.url.split("://").last().unwrap_or_default();
     let name = address.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '-', "-");
     Ok(Member {
@@ -394,8 +395,9 @@ pub fn awaited(new: &NewMember) -> Result<Member> {
 }
 
 /// Two URLs with the same host and port are the same node.
-fn url_is_free(members: &[MemberView], url: &str, but: Option<MemberId>) -> Result<()> {
-    let is_there = |member: &&MemberView| authority(&member.url) == authority(url) && Some(member.id) != but;
+fn check_url_is_free(members: &[MemberView], url: &str, except: Option<MemberId>) -> Result<()> {
+    let is_there =
+        |member: &&MemberView| authority(&member.url) == authority(url) && Some(member.id) != except;
     match members.iter().find(is_there) {
         Some(member) => Err(unfit(Unfit::UrlTaken, format!("{} already has the URL {url}", member.name))),
         None => Ok(()),
@@ -403,9 +405,9 @@ fn url_is_free(members: &[MemberView], url: &str, but: Option<MemberId>) -> Resu
 }
 
 /// Refuses another learner at the limit of `MAX_LEARNERS`.
-fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Result<()> {
+fn check_learner_limit(members: &[MemberView], limit: Option<usize>) -> Result<()> {
     let learners = members.iter().filter(|member| !member.voter && member.aim == Aim::Learn).count();
-    if most.is_none_or(|most| learners < most) {
+    if limit.is_none_or(|limit| learners < limit) {
         return Ok(());
     }
     let why = format!(
@@ -414,13 +416,13 @@ fn may_have_another_learner(members: &[MemberView], most: Option<usize>) -> Resu
     Err(unfit(Unfit::TooManyLearners, why))
 }
 
-fn answers(consensus: &Consensus, member: &MemberView) -> bool {
+fn is_responsive(consensus: &Consensus, member: &MemberView) -> bool {
     member.id == consensus.me() || member.answered_within(consensus.timing().lease())
 }
 
-/// Refuses a change after which too few voters would answer: it could not be finished. Who has answered
-/// lately may have died since, so they must do it again.
-async fn majority_answers(
+/// Refuses a change that could not be committed, because too few of the resulting voters respond. Only responses after
+/// this call count, because a voter may have died since its last one.
+async fn check_quorum_responds(
     consensus: &Consensus,
     added: Option<MemberId>,
     removed: Option<MemberId>,
@@ -434,8 +436,8 @@ async fn majority_answers(
         // The receiver of a snapshot answers heartbeats, but acknowledges no entry until it has installed it.
         let acknowledges =
             |voter: &MemberView| voter.snapshot.is_none() && voter.answered_within(asked.elapsed());
-        let answers = |voter: &&MemberView| voter.id == consensus.me() || acknowledges(voter);
-        (voters.clone().count(), voters.filter(answers).count())
+        let is_responsive = |voter: &&MemberView| voter.id == consensus.me() || acknowledges(voter);
+        (voters.clone().count(), voters.filter(is_responsive).count())
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;
     if soon(asked + consensus.timing().prompt(), || is_enough(count())).await {
@@ -449,32 +451,34 @@ async fn majority_answers(
     Err(unfit(Unfit::QuorumAtRisk, why))
 }
 
-fn has_nearly_all(consensus: &Consensus, learner: &MemberView) -> bool {
+fn is_caught_up(consensus: &Consensus, learner: &MemberView) -> bool {
     let due = learner.due.unwrap_or_default();
-    answers(consensus, learner) && learner.matched.is_some_and(|matched| matched + NEARLY_ALL >= due)
+    is_responsive(consensus, learner)
+        && learner.matched.is_some_and(|matched| matched + MAX_CAUGHT_UP_LAG >= due)
 }
 
-/// Members that don't answer this leader, since when, and whether the log has said so.
+/// The members that do not respond to this leader, each with the start of its silence and whether that was logged.
 #[derive(Default)]
 struct SilentMembers(BTreeMap<MemberId, (Instant, bool)>);
 
 impl SilentMembers {
-    /// Those that `silent` has had for long enough, each once.
+    /// Returns the members of `silent` that have been silent for [`LOST_AFTER`], each only once.
     fn newly_lost(&mut self, silent: &BTreeSet<MemberId>) -> Vec<MemberId> {
         self.0.retain(|id, _| silent.contains(id));
         let mut lost = Vec::new();
         for id in silent {
-            let (since, is_told) = self.0.entry(*id).or_insert((Instant::now(), false));
-            if since.elapsed() >= LOST_AFTER && !std::mem::replace(is_told, true) {
+            let (since, is_logged) = self.0.entry(*id).or_insert((Instant::now(), false));
+            if since.elapsed() >= LOST_AFTER && !std::mem::replace(is_logged, true) {
                 lost.push(*id);
             }
         }
         lost
     }
 
-    /// Says once of each member that seems lost what an operator can do. Nobody is removed without one.
-    fn look(&mut self, consensus: &Consensus, view: &View) {
-        let silent = view.members.iter().filter(|member| member.has_started() && !answers(consensus, member));
+    /// Logs advice once for each member that seems lost. Only an operator removes a member.
+    fn warn_about_lost(&mut self, consensus: &Consensus, view: &View) {
+        let silent =
+            view.members.iter().filter(|member| member.has_started() && !is_responsive(consensus, member));
         let silent: BTreeSet<MemberId> = silent.map(|member| member.id).collect();
         for id in self.newly_lost(&silent) {
             let Some(MemberView { name, .. }) = view.member(id) else { continue };
@@ -494,24 +498,28 @@ mod tests {
     fn a_host_and_port_belong_to_one_member() {
         let members = [MemberView { url: "http://a:1".to_owned(), ..MemberView::default() }];
         for taken in ["http://a:1", "http://a:1/", "https://a:1"] {
-            let refused = url_is_free(&members, taken, None);
+            let refused = check_url_is_free(&members, taken, None);
             assert!(matches!(refused, Err(Error::Unfit(Unfit::UrlTaken, _))), "{taken}: {refused:?}");
-            assert_eq!(url_is_free(&members, taken, Some(members[0].id)), Ok(()), "it stays where it is");
+            assert_eq!(
+                check_url_is_free(&members, taken, Some(members[0].id)),
+                Ok(()),
+                "it stays where it is"
+            );
         }
-        assert_eq!(url_is_free(&members, "http://a:2", None), Ok(()));
+        assert_eq!(check_url_is_free(&members, "http://a:2", None), Ok(()));
     }
 
     #[test]
     fn only_learners_count_towards_their_limit() {
         let member = |voter, aim| MemberView { voter, aim, ..MemberView::default() };
         let members = [member(true, Aim::Learn), member(false, Aim::Vote), member(false, Aim::Learn)];
-        for (most, allowed) in [(None, true), (Some(2), true), (Some(1), false), (Some(0), false)] {
-            assert_eq!(may_have_another_learner(&members, most).is_ok(), allowed, "{most:?}");
+        for (limit, allowed) in [(None, true), (Some(2), true), (Some(1), false), (Some(0), false)] {
+            assert_eq!(check_learner_limit(&members, limit).is_ok(), allowed, "{limit:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_is_taken_for_lost_once_and_only_after_a_long_silence() {
+    async fn a_member_is_reported_lost_once_and_only_after_a_long_silence() {
         let (mut members, silent) = (SilentMembers::default(), BTreeSet::from([MemberId(2)]));
         assert_eq!(members.newly_lost(&silent), []);
         tokio::time::advance(LOST_AFTER / 2).await;
@@ -521,6 +529,6 @@ mod tests {
         assert_eq!(members.newly_lost(&silent), []);
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(members.newly_lost(&silent), [MemberId(2)]);
-        assert_eq!(members.newly_lost(&silent), [], "that was told");
+        assert_eq!(members.newly_lost(&silent), [], "it is reported only once");
     }
 }

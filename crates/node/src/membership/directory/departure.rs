@@ -28,7 +28,7 @@ const UNFINISHED_BACKUP: &str = "recovery.db.next";
 /// Completes the departure that the identity records, if there is one.
 pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
     let disk = &*world.disk;
-    // The start explains an identity that cannot be read, or that is another node's.
+    // If the identity is unreadable or belongs to another node, opening the directory reports that.
     let identity = Identity::read(disk).ok().flatten().filter(|identity| identity.name == config.name);
     let Some(identity) = identity else { return Ok(()) };
     let has_backup = disk.list("")?.iter().any(|name| name == BACKUP);
@@ -41,7 +41,7 @@ pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
         replace_member(disk, identity)?;
     }
     if recovers {
-        let backup = BackupFile::open(Opened(disk.open(BACKUP, false)?), false)?;
+        let backup = BackupFile::open(FileReader(disk.open(BACKUP, false)?), false)?;
         let restored = found_with(config, world, &backup, REVISIONS_AHEAD).await?;
         tracing::warn!("Bootstrapped a new cluster with the {} keys of this node", restored.keys);
     }
@@ -52,12 +52,12 @@ pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the files of a member aside that has departed or was removed, and gives the directory a new identity.
+/// Sets aside the files of a member that has departed or was removed, and gives the directory a new identity.
 pub fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
-    let (cluster, member, place) = match old.membership {
+    let (cluster, member, subdirectory) = match old.membership {
         Membership::Removed { cluster, member } => (cluster, member, format!("removed-{member}")),
         // An operator may put the same member's snapshot back more than once.
-        Membership::Begun { cluster, member, .. } => {
+        Membership::Bootstrapped { cluster, member, .. } => {
             (cluster, member, format!("aside-{member}-{}", old.run.starts))
         }
         Membership::None | Membership::Agreed(_) => unreachable!("only a member departs"),
@@ -71,16 +71,16 @@ pub fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
         return new.save(disk);
     }
 
-    // No node may start on it, because a successor has taken its place, or its table has uncommitted entries.
+    // No node may start on the old data, because a new member replaces it, or its database has uncommitted entries.
     let mut kept = old;
     kept.membership = Membership::Removed { cluster, member };
     kept.departure = None;
     kept.record = Default::default();
-    data_dir::move_into(disk, &place, &kept.encode())?;
+    data_dir::move_into(disk, &subdirectory, &kept.encode())?;
     tracing::warn!(
-        "The data of this directory's former member is now in DATA_DIR/{place}. `bellwether snapshot save --data-dir` reads it, and you can delete it once this node is ready"
+        "The data of this directory's former member is now in DATA_DIR/{subdirectory}. `bellwether snapshot save --data-dir` reads it, and you can delete it once this node is ready"
     );
-    new.kept.push(place);
+    new.kept.push(subdirectory);
     new.save(disk)
 }
 
@@ -100,7 +100,7 @@ async fn write_backup(config: &Config, world: &World) -> io::Result<()> {
     };
     let written = written.await;
 
-    // The workers of that store must not write into the directory of its successor.
+    // The workers of the old store must not write into the directory once the new member uses it.
     disk.close("the member has departed");
     disk.wait_for_calls();
     written?;
@@ -108,9 +108,9 @@ async fn write_backup(config: &Config, world: &World) -> io::Result<()> {
     world.disk.sync_dir("")
 }
 
-struct Opened(Arc<dyn File>);
+struct FileReader(Arc<dyn File>);
 
-impl ReadAt for Opened {
+impl ReadAt for FileReader {
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.0.read_at(offset, out)
     }
@@ -165,10 +165,12 @@ mod tests {
                 let identity = node.shared.local.identity.lock().clone();
                 assert_eq!(identity.begun().is_some(), recovers, "cut at {operations}");
                 assert_eq!(node.shared.store.stats().keys, u64::from(recovers), "cut at {operations}");
-                let [place] = &identity.kept[..] else { panic!("cut at {operations}: {:?}", identity.kept) };
+                let [subdirectory] = &identity.kept[..] else {
+                    panic!("cut at {operations}: {:?}", identity.kept)
+                };
                 for file in ["identity", "state.redb"] {
                     assert!(
-                        disk.contents(&format!("{place}/{file}")).is_some(),
+                        disk.contents(&format!("{subdirectory}/{file}")).is_some(),
                         "cut at {operations}: {file}"
                     );
                 }

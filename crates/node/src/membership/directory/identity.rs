@@ -1,5 +1,5 @@
-//! Who this node is: the name, incarnation, run and cluster that its directory records.
-//! Every change is on disk before anybody acts on it.
+//! The identity of this node: the name, incarnation, boot and cluster that its directory records. Every change is
+//! durable before the node acts on it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,17 +17,17 @@ use bellwether_raft::types::encode_member;
 use crate::health::Alarm;
 use crate::membership::arbiter::Record;
 use crate::membership::boots::BootRecord;
-use crate::membership::bootstrap::founding::{Founder, FoundingSet, member_id};
+use crate::membership::bootstrap::founding::{InitialCluster, InitialMember, member_id};
 use crate::membership::invalid;
 
-/// The runs that a directory remembers once a member has accepted the newest. A member that was down for more
-/// starts than these can only compare the counts.
+/// The number of boots that a directory remembers once a member has accepted the newest. A member that was down for
+/// more boots than these can only compare the counts.
 const ACCEPTED_BOOTS_KEPT: usize = 32;
-/// The runs that it remembers until then. They prove that a copy is one, however often it restarts before it meets
-/// a member: at a start every two seconds, these last for five hours.
+/// The number of boots that it remembers until then. They expose a copy, however often it restarts before it meets a
+/// member: at one boot every two seconds, they last for five hours.
 pub const MAX_BOOTS_KEPT: usize = 10_000;
 
-/// Stands in the place of a refusal, because older versions know no other way to keep a member from starting.
+/// Stored as the refusal during a conflict, because older versions know no other way to keep a member from starting.
 const NEEDS_NEWER_VERSION: &str =
     "its history differs from that of other nodes, which only a newer version can resolve";
 
@@ -35,48 +35,48 @@ const NEEDS_NEWER_VERSION: &str =
 pub struct Identity {
     pub name: MemberName,
     pub incarnation: Incarnation,
-    /// This run of the directory.
+    /// This boot of the directory.
     pub run: Run,
-    /// The nonces of the latest runs, oldest first, up to the last one that was counted.
+    /// The nonces of the latest boots, oldest first, up to the last one that was counted.
     nonces: Vec<u64>,
     /// Why a member has refused this directory as a copy. No node starts on it any more.
     pub refusal: Option<String>,
-    /// The term up to which the last repair has brought the table. The node may never have taken part in it.
+    /// The term up to which the last repair has brought the database. The node may never have taken part in it.
     pub repaired_term: Term,
     pub membership: Membership,
-    /// Founding sets given up for good.
+    /// The initial clusters that this node has permanently rejected.
     pub refused: BTreeSet<ClusterId>,
     /// Why this node must not serve.
     pub alarm: Option<Alarm>,
     /// The data of an etcd that this node takes over, or has taken over.
     pub etcd: Option<EtcdData>,
-    /// The table on disk has reached this entry. `None` if an older version has run here last.
+    /// The database on disk has reached this entry. `None` if an older version has run here last.
     pub table_index: Option<LogIndex>,
     /// The newest log format of the version with which this node came to its cluster. 0 if it is not known.
     pub first_format: u32,
     /// The backup from which the cluster was restored.
     pub restore: Option<pb::Restore>,
-    /// The arbiter's lasting decisions.
+    /// The arbiter's durable decisions.
     pub record: Record,
-    /// For a member, how it leaves its cluster at the next start. For a node without a cluster, how it has left.
+    /// For a member, how it leaves its cluster at the next boot. For a node without a cluster, how it has left.
     pub departure: Option<pb::Departure>,
     /// The subdirectories with the data of this directory's former members.
     pub kept: Vec<String>,
 }
 
-/// How far this directory has come.
+/// The membership state of this directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Membership {
     None,
-    /// A founding set is written down; its cluster has not begun here.
-    Agreed(FoundingSet),
+    /// An initial cluster is persisted, but this node has not bootstrapped it yet.
+    Agreed(InitialCluster),
     /// The log of that cluster is in this directory.
-    Begun {
+    Bootstrapped {
         cluster: ClusterId,
         member: MemberId,
         origin: Origin,
     },
-    /// An operator took it out of that cluster, for good.
+    /// An operator has permanently removed the member from that cluster.
     Removed {
         cluster: ClusterId,
         member: MemberId,
@@ -85,8 +85,8 @@ pub enum Membership {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    Founder(FoundingSet),
-    /// Came later, and was filled by the leader.
+    InitialMember(InitialCluster),
+    /// The node joined later, and received its data from the leader.
     Joined,
 }
 
@@ -118,39 +118,39 @@ impl Identity {
         data_dir::load_identity(disk)?.map(Self::decode).transpose()
     }
 
-    /// Counts this start. On disk when it returns.
+    /// Counts this boot, durably.
     pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.run.starts += 1;
         self.nonces.push(self.run.nonce);
-        self.keep_runs(MAX_BOOTS_KEPT);
+        self.keep_boots(MAX_BOOTS_KEPT);
         self.save(disk)
     }
 
-    /// The nonces of the runs before this one, oldest first.
+    /// The nonces of the boots before this one, oldest first.
     pub fn ancestors(&self) -> &[u64] {
         let (own, ancestors) = self.nonces.split_last().expect("this start is counted");
         assert_eq!(*own, self.run.nonce, "this start is counted");
         ancestors
     }
 
-    /// The last start of a directory that was only read. `None` if an older version has run there.
+    /// The last boot of a directory that was only read. `None` if an older version has run there.
     pub fn last_boot(&self) -> Option<BootRecord> {
         let (nonce, ancestors) = self.nonces.split_last()?;
         let run = Run { starts: self.run.starts, nonce: *nonce };
         Some(BootRecord { run, ancestors: ancestors.to_vec(), ..BootRecord::default() })
     }
 
-    /// Whether it is time to forget runs. That waits for twice as many as needed, so few starts pay for a sync.
-    pub fn has_old_runs(&self) -> bool {
+    /// Whether to prune old boots. Pruning waits for twice as many as are kept, so that few boots pay for the fsync.
+    pub fn has_old_boots(&self) -> bool {
         self.nonces.len() > 2 * ACCEPTED_BOOTS_KEPT
     }
 
-    /// Forgets old runs, because a member has accepted this one.
+    /// Forgets old boots, because a member has accepted this one.
     pub fn note_accepted(&mut self) {
-        self.keep_runs(ACCEPTED_BOOTS_KEPT);
+        self.keep_boots(ACCEPTED_BOOTS_KEPT);
     }
 
-    fn keep_runs(&mut self, count: usize) {
+    fn keep_boots(&mut self, count: usize) {
         self.nonces.drain(..self.nonces.len().saturating_sub(count));
     }
 
@@ -208,7 +208,7 @@ impl Identity {
         }
     }
 
-    /// Whether this is a member whose data the next start sets aside.
+    /// Whether this is a member whose data the next boot sets aside.
     pub fn is_departing(&self) -> bool {
         self.departure.is_some() && self.begun().is_some()
     }
@@ -218,26 +218,28 @@ impl Identity {
         self.refusal.is_some() || self.record.fence.as_ref().is_some_and(|fence| !fence.is_left_behind)
     }
 
-    /// Gives a founding set up for good.
+    /// Permanently rejects an initial cluster.
     pub fn refuse(&mut self, cluster: ClusterId) {
         self.refused.insert(cluster);
     }
 
-    pub fn founders(&self) -> Option<&FoundingSet> {
+    pub fn founders(&self) -> Option<&InitialCluster> {
         match &self.membership {
-            Membership::Agreed(set) | Membership::Begun { origin: Origin::Founder(set), .. } => Some(set),
+            Membership::Agreed(set) | Membership::Bootstrapped { origin: Origin::InitialMember(set), .. } => {
+                Some(set)
+            }
             _ => None,
         }
     }
 
-    /// The log format with which this node has founded its cluster, or 0.
+    /// The log format with which this node has bootstrapped its cluster, or 0.
     pub fn founding_format(&self) -> u32 {
         if self.founders().is_some() { self.first_format } else { 0 }
     }
 
     pub fn begun(&self) -> Option<(ClusterId, MemberId)> {
         match self.membership {
-            Membership::Begun { cluster, member, .. } => Some((cluster, member)),
+            Membership::Bootstrapped { cluster, member, .. } => Some((cluster, member)),
             _ => None,
         }
     }
@@ -257,18 +259,18 @@ fn decode_membership(stored: pb::Cluster) -> io::Result<Membership> {
     if stored.removed {
         return Ok(Membership::Removed { cluster, member });
     }
-    let founders = stored.founders.iter().map(Founder::decode).collect::<io::Result<_>>()?;
-    let set = FoundingSet::new(founders);
+    let founders = stored.founders.iter().map(InitialMember::decode).collect::<io::Result<_>>()?;
+    let set = InitialCluster::new(founders);
     if !stored.begun {
         return Ok(Membership::Agreed(set));
     }
-    let origin = if stored.joined { Origin::Joined } else { Origin::Founder(set) };
-    Ok(Membership::Begun { cluster, member, origin })
+    let origin = if stored.joined { Origin::Joined } else { Origin::InitialMember(set) };
+    Ok(Membership::Bootstrapped { cluster, member, origin })
 }
 
 fn encode_membership(membership: &Membership, identity: &Identity) -> Option<pb::Cluster> {
     let founders =
-        |set: &FoundingSet| set.members().iter().map(|(id, member)| encode_member(id.0, member)).collect();
+        |set: &InitialCluster| set.members().iter().map(|(id, member)| encode_member(id.0, member)).collect();
     match membership {
         Membership::None => None,
         Membership::Agreed(set) => Some(pb::Cluster {
@@ -280,11 +282,11 @@ fn encode_membership(membership: &Membership, identity: &Identity) -> Option<pb:
         Membership::Removed { cluster, member } => {
             Some(pb::Cluster { id: cluster.0, member: member.0, removed: true, ..pb::Cluster::default() })
         }
-        Membership::Begun { cluster, member, origin } => Some(pb::Cluster {
+        Membership::Bootstrapped { cluster, member, origin } => Some(pb::Cluster {
             id: cluster.0,
             member: member.0,
             founders: match origin {
-                Origin::Founder(set) => founders(set),
+                Origin::InitialMember(set) => founders(set),
                 Origin::Joined => Vec::new(),
             },
             begun: true,
@@ -311,21 +313,22 @@ mod tests {
         identity.count_start(disk).map(|()| identity)
     }
 
-    /// A node's life as far as its identity goes: each step is on disk before the next.
-    fn life(disk: &FakeDisk, reached: &mut Vec<Identity>) -> io::Result<()> {
+    /// Takes an identity through all its states. Each one is durable before the next.
+    fn lifecycle(disk: &FakeDisk, reached: &mut Vec<Identity>) -> io::Result<()> {
         let mut identity = start(disk)?;
         reached.push(identity.clone());
-        let founder = Founder {
+        let initial_member = InitialMember {
             name: name(),
             incarnation: identity.incarnation,
             url: "http://127.0.0.1:4000".to_owned(),
         };
-        let set = FoundingSet::new(vec![founder]);
+        let set = InitialCluster::new(vec![initial_member]);
         let cluster = set.cluster();
         let member = member_id(cluster, &name(), identity.incarnation);
-        let begun = Membership::Begun { cluster, member, origin: Origin::Founder(set.clone()) };
-        let joined = Membership::Begun { cluster, member, origin: Origin::Joined };
-        for membership in [Membership::Agreed(set), begun, Membership::None, joined] {
+        let bootstrapped =
+            Membership::Bootstrapped { cluster, member, origin: Origin::InitialMember(set.clone()) };
+        let joined = Membership::Bootstrapped { cluster, member, origin: Origin::Joined };
+        for membership in [Membership::Agreed(set), bootstrapped, Membership::None, joined] {
             if membership == Membership::None {
                 identity.refuse(cluster);
             }
@@ -342,32 +345,32 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_forgotten_only_after_a_later_one_was_accepted() {
+    fn boots_are_pruned_only_after_a_later_one_was_accepted() {
         let disk = FakeDisk::new();
         let nonces: Vec<u64> = (0..100).map(|_| start(&disk).expect("starts").run.nonce).collect();
         let mut accepted = start(&disk).expect("starts");
         assert_eq!(accepted.ancestors(), nonces);
 
-        assert!(accepted.has_old_runs());
+        assert!(accepted.has_old_boots());
         accepted.note_accepted();
         accepted.save(&disk).expect("saved");
         let kept = [&nonces[101 - ACCEPTED_BOOTS_KEPT..], &[accepted.run.nonce]].concat();
         assert_eq!(start(&disk).expect("starts").ancestors(), kept);
     }
 
-    /// Whoever saw a step of this node must find it still taken; and no run of it may be
-    /// counted twice, for by that number copies are told.
+    /// A state that a peer may have seen must survive a crash. The boot count must never repeat, because it detects
+    /// copies.
     #[test]
     fn no_step_is_taken_back_and_no_start_counted_twice_wherever_the_power_goes() {
         let mut all = Vec::new();
-        life(&FakeDisk::new(), &mut all).expect("nothing fails");
+        lifecycle(&FakeDisk::new(), &mut all).expect("nothing fails");
         for operations in 0.. {
             let mut cut = false;
             for seed in 0..8 {
                 let disk = FakeDisk::new();
                 let mut reached = Vec::new();
                 disk.stop_after(operations);
-                cut |= life(&disk, &mut reached).is_err();
+                cut |= lifecycle(&disk, &mut reached).is_err();
                 disk.crash(&mut SmallRng::seed_from_u64(seed));
                 let Some(last) = reached.last() else { continue };
                 let found = start(&disk).expect("loads");

@@ -1,23 +1,24 @@
 //! Decides whether a node may use a data directory, before anything in it is written.
 //!
-//! A directory has three parts that must belong together: the identity, the log and the table. An incomplete
+//! A directory has three parts that must belong together: the identity, the log and the database. An incomplete
 //! copy, a volume that is not mounted or a file from an old backup breaks that, and the rest may be the last copy
-//! of the data. So [`Directory::inspect`] only reads, and finds one [`State`]. [`Directory::refusal`] is the table
-//! of what happens in each state.
+//! of the data. So [`Directory::inspect`] only reads, and finds one [`State`]. [`Directory::refusal`] lists what
+//! happens in each state.
 //!
-//! The parts vouch for each other. The identity is written first and records how far the table has come. The table
-//! never has an entry before the log has it, and the log purges only what the table has:
+//! The parts can be checked against each other. The identity is written first, and records the index that the database
+//! has reached. The database never has an entry before the log has it, and the log purges only entries that the
+//! database has:
 //!
 //! ```text
-//! purged in the log <= last in the table <= last in the log
-//! recorded in the identity <= last in the table
+//! purged in the log <= last in the database <= last in the log
+//! recorded in the identity <= last in the database
 //! ```
 //!
-//! For example, if the log ends at entry 80 and the table at entry 90, the log is an older copy, and the node
+//! For example, if the log ends at entry 80 and the database at entry 90, the log is an older copy, and the node
 //! would forget votes and acknowledged entries.
 //!
-//! A node deletes a log and a table in two cases only: it has read that they hold no data, or the file `restoring`
-//! says that a restore or a takeover was still writing them. A damaged table is kept when `repair` replaces it.
+//! A node deletes a log and a database in two cases only: it has read that they hold no data, or the file `restoring`
+//! says that a restore or a takeover was still writing them. A corrupt database is kept when `repair` replaces it.
 
 pub mod departure;
 pub mod identity;
@@ -42,28 +43,29 @@ use crate::membership::bootstrap::founding::member_id;
 use crate::membership::directory::identity::{Identity, Membership};
 use crate::membership::invalid;
 
-/// An empty file. While it exists, the log and the table are an unfinished copy of data that is elsewhere.
-const UNFINISHED: &str = "restoring";
+/// An empty file. While it exists, the log and the database are an unfinished copy of data that is elsewhere.
+const UNFINISHED_MARKER: &str = "restoring";
 
-/// The error inside an [`io::Error`] for a directory that is sound except for its table. It has the cause.
+/// The error inside an [`io::Error`] for a directory that is intact except for its database. It holds the cause.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}. Nothing was changed. A start repairs the table if another member is running, and says what to do otherwise"
+    "{0}. Nothing was changed. Starting the node repairs the database if another member is running, and says what to do otherwise"
 )]
 pub struct NeedsRepair(pub String);
 
 #[derive(Debug)]
 pub enum State {
-    /// No node has been here.
+    /// No node has used the directory.
     Empty,
-    /// A node has started here, but has no cluster yet. The log has the founding entry at most.
+    /// A node has started here, but has no cluster yet. The log has at most the seed entry.
     WithoutCluster,
     /// The complete data of a member.
     Member,
     UnfinishedTakeover,
     UnfinishedRestore,
-    /// The directory is one level above the data of a node, or of etcd. The text says which, and what to do.
-    Above(&'static str),
+    /// The directory is the parent of a node's data directory, or belongs to etcd. The string says which, and what to
+    /// do.
+    ParentDirectory(&'static str),
     /// The directory belongs to the node with this name.
     OtherNode(MemberName),
     Removed(ClusterId, MemberId),
@@ -71,32 +73,32 @@ pub enum State {
     Refused(String),
     /// These files are there without an identity.
     IdentityMissing(Vec<String>),
-    /// The identity names no cluster, but the log or the table has data.
+    /// The identity names no cluster, but the log or the database has data.
     IdentityOutdated,
     LogMissing,
-    /// The log ends before the table.
+    /// The log ends before the database.
     LogOutdated {
         log: LogIndex,
         table: LogIndex,
     },
-    TableMissing,
-    /// The table ends before an entry that it once had.
-    TableOutdated {
+    DatabaseMissing,
+    /// The database ends before an entry that it once had.
+    DatabaseOutdated {
         table: LogIndex,
         reached: LogIndex,
     },
-    /// The table is damaged, outdated or of another cluster, and everything else is sound.
-    TableDamaged(String),
+    /// The database is corrupt, outdated or of another cluster, and everything else is intact.
+    DatabaseCorrupt(String),
     /// A file has wrong contents.
-    Damaged(io::Error),
+    Corrupt(io::Error),
     /// A file cannot be read now, or a newer version has written it.
     Unreadable(io::Error),
 }
 
-/// The contents of a directory. The files are as they were.
+/// The contents of a directory, read without changing any file.
 pub struct Directory {
     pub state: State,
-    /// A new one, which is not on disk yet, if the directory has none.
+    /// A new identity, which is not on disk yet, if the directory has none.
     pub identity: Identity,
     pub log: FoundLog,
     pub table: Option<FoundTable>,
@@ -112,7 +114,7 @@ impl Directory {
             table: None,
         };
         found.state = found.classify(disk, workers).unwrap_or_else(|error| match error.kind() {
-            io::ErrorKind::InvalidData => State::Damaged(error),
+            io::ErrorKind::InvalidData => State::Corrupt(error),
             _ => State::Unreadable(error),
         });
         found
@@ -138,11 +140,11 @@ impl Directory {
             return Ok(State::Refused(why.clone()));
         }
 
-        // Either reads all that it has, and neither needs the other for it.
+        // Both are read in full and are independent, so they are read in parallel.
         let (log, table) =
             workers.both("log-open", || FoundLog::read(disk), || FoundTable::read(disk, workers))?;
         let is_member = self.identity.begun().is_some();
-        let damage = match table {
+        let corruption = match table {
             Err(error) if is_member && DamagedTable::is(&error) => Some(error.to_string()),
             Ok(None) if is_member && has_damaged_file(disk)? => {
                 Some(format!("DATA_DIR/state.redb is missing, and the last one is kept as {DAMAGED_FILE}"))
@@ -160,16 +162,16 @@ impl Directory {
         }
 
         let foreign = || "DATA_DIR/state.redb belongs to another cluster".to_owned();
-        let state = match damage.or_else(|| self.has_foreign_table(&peers).then(foreign)) {
-            Some(why) => State::TableDamaged(why),
+        let state = match corruption.or_else(|| self.has_foreign_database(&peers).then(foreign)) {
+            Some(why) => State::DatabaseCorrupt(why),
             None => self.compare_parts(),
         };
-        Ok(self.judge_repair(state, &peers))
+        Ok(self.check_repairable(state, &peers))
     }
 
-    /// Whether the table names members, but none of this cluster. A new member's table may be from before its own
-    /// time. An id is derived from the cluster's, unless it was taken over from etcd.
-    fn has_foreign_table(&self, peers: &Peers) -> bool {
+    /// Whether the database lists members, but none of this cluster. A new member's database may predate its own join.
+    /// A member id is derived from the cluster id, unless it was taken over from etcd.
+    fn has_foreign_database(&self, peers: &Peers) -> bool {
         let Some(((cluster, me), membership)) = self.identity.begun().zip(self.membership()) else {
             return false;
         };
@@ -180,49 +182,49 @@ impl Directory {
         })
     }
 
-    /// Another member can replace the table, whatever is wrong with it. But it cannot give back the votes and
-    /// the entries that this node's log has lost.
-    fn judge_repair(&self, state: State, peers: &Peers) -> State {
+    /// Decides whether a repair can help. Another member can replace the database, whatever is wrong with it, but
+    /// cannot restore the votes and entries that this node's log has lost.
+    fn check_repairable(&self, state: State, peers: &Peers) -> State {
         let (log, reached) = (index(self.log.last_id()), self.identity.table_index.unwrap_or_default());
-        // An outdated table may be from before the others joined.
-        let has_others = !peers.runs.is_empty() || !self.votes_alone();
+        // An outdated database may be from before the others joined.
+        let has_others = !peers.runs.is_empty() || !self.is_sole_voter();
         match state {
-            State::TableDamaged(_) if self.log.is_blank() => State::LogMissing,
-            State::TableDamaged(_) if log < reached => State::LogOutdated { log, table: reached },
-            // One flipped bit in its header takes a table back to its previous commit.
-            State::TableOutdated { table, reached: needed } if log >= reached && has_others => {
-                State::TableDamaged(outdated(table, needed))
+            State::DatabaseCorrupt(_) if self.log.is_blank() => State::LogMissing,
+            State::DatabaseCorrupt(_) if log < reached => State::LogOutdated { log, table: reached },
+            // One flipped bit in its header takes a database back to its previous commit.
+            State::DatabaseOutdated { table, reached: needed } if log >= reached && has_others => {
+                State::DatabaseCorrupt(outdated(table, needed))
             }
             state => state,
         }
     }
 
-    /// Whether the log or the table has more than the founding entry. A restored table is at that entry, too, but
+    /// Whether the log or the database has more than the seed entry. A restored database is at that entry too, but it
     /// has revisions or users, and its log has purged the entry.
     fn has_data(&self) -> bool {
-        let in_table = |FoundTable { applied, revision, .. }: &FoundTable| {
+        let in_database = |FoundTable { applied, revision, .. }: &FoundTable| {
             index(applied.last) > 0 || *revision > 1 || applied.users.revision() > Users::default().revision()
         };
         index(self.log.last_id()) > 0
             || self.log.last_purged().is_some()
-            || self.table.as_ref().is_some_and(in_table)
+            || self.table.as_ref().is_some_and(in_database)
     }
 
     fn compare_parts(&self) -> State {
         if self.log.is_blank() {
             return State::LogMissing;
         }
-        let Some(found) = &self.table else { return State::TableMissing };
+        let Some(found) = &self.table else { return State::DatabaseMissing };
         let (last, applied, purged) = (self.log.last_id(), found.applied.last, self.log.last_purged());
 
         let (table, reached) =
             (index(applied), index(purged).max(self.identity.table_index.unwrap_or_default()));
         if table < reached || (applied.is_none() && purged.is_some()) {
-            return State::TableOutdated { table, reached };
+            return State::DatabaseOutdated { table, reached };
         }
-        // A snapshot from the leader reaches the table before the log, and older versions do not record that.
+        // A snapshot from the leader reaches the database before the log, and older versions do not record that.
         let may_be_received =
-            found.is_received || (self.identity.table_index.is_none() && !self.votes_alone());
+            found.is_received || (self.identity.table_index.is_none() && !self.is_sole_voter());
         if (last < applied || index(last) < table) && !may_be_received {
             return State::LogOutdated { log: index(last), table };
         }
@@ -230,12 +232,12 @@ impl Directory {
     }
 
     /// Whether this node is known to be the only voter of its cluster.
-    fn votes_alone(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         let me = self.identity.begun().map(|(_, member)| member.0);
         self.membership().is_some_and(|membership| membership.voter_ids().eq(me))
     }
 
-    /// The members according to the table.
+    /// The members according to the database.
     fn membership(&self) -> Option<RaftMembership> {
         let membership = Some(&self.table.as_ref()?.applied.membership).filter(|it| it.at.is_some())?;
         decode_membership_bytes(&membership.bytes).ok()
@@ -250,7 +252,7 @@ impl Directory {
             State::UnfinishedRestore => {
                 return Some(format!("a restore into this data directory was interrupted: {RESTORE_AGAIN}"));
             }
-            State::Above(what) => return Some((*what).to_owned()),
+            State::ParentDirectory(what) => return Some((*what).to_owned()),
             State::OtherNode(owner) => {
                 return Some(format!(
                     "this data directory belongs to {owner}, this node is called {name}: set NODE_ID={owner} or choose another DATA_DIR"
@@ -260,7 +262,7 @@ impl Directory {
             State::Refused(why) => {
                 return Some(format!("this directory was refused at an earlier start, and stays refused: {why}"));
             }
-            State::TableDamaged(why) => return Some(NeedsRepair(why.clone()).to_string()),
+            State::DatabaseCorrupt(why) => return Some(NeedsRepair(why.clone()).to_string()),
             State::Unreadable(error) => return Some(error.to_string()),
 
             State::IdentityMissing(files) => format!(
@@ -274,43 +276,43 @@ impl Directory {
             State::LogOutdated { log, table } => format!(
                 "the end of DATA_DIR/log is missing: the log ends at entry {log}, but state.redb has reached entry {table}"
             ),
-            State::TableMissing => {
+            State::DatabaseMissing => {
                 "this data directory belongs to a cluster, but DATA_DIR/state.redb, which has its keys, is missing".to_owned()
             }
-            State::TableOutdated { table, reached } => outdated(*table, *reached),
-            State::Damaged(error) => error.to_string(),
+            State::DatabaseOutdated { table, reached } => outdated(*table, *reached),
+            State::Corrupt(error) => error.to_string(),
         };
-        let advice = if self.votes_alone() { SALVAGE } else { MOVE_ASIDE };
+        let advice = if self.is_sole_voter() { SALVAGE } else { MOVE_ASIDE };
         Some(format!("{cause}. Nothing was changed. {advice}"))
     }
 
     /// Fails unless a node may start on this directory.
     pub fn usable(self) -> io::Result<Self> {
-        if let State::TableDamaged(why) = self.state {
+        if let State::DatabaseCorrupt(why) = self.state {
             return Err(io::Error::new(io::ErrorKind::InvalidData, NeedsRepair(why)));
         }
         self.refusal().map_or(Ok(self), |why| Err(invalid(why)))
     }
 
-    /// Removes the unfinished work of earlier runs from a usable directory.
+    /// Removes the unfinished work of earlier boots from a usable directory.
     pub fn tidy(&mut self, disk: &dyn Disk) -> io::Result<()> {
         if matches!(self.state, State::WithoutCluster | State::UnfinishedTakeover) {
             (self.log, self.table) = (FoundLog::default(), None);
             data_dir::forget_log_and_store(disk)?;
         }
-        if is_unfinished(disk)? { unmark(disk) } else { Ok(()) }
+        if is_unfinished(disk)? { remove_unfinished_marker(disk) } else { Ok(()) }
     }
 
-    /// Prepares a directory without data for the table and the log of a new cluster. Until [`Filling::finish`],
-    /// they count as unfinished.
-    pub fn fill(self, disk: &dyn Disk) -> io::Result<Filling> {
+    /// Prepares a directory without data for the database and the log of a new cluster. Until
+    /// [`PendingImport::finish`], they count as unfinished.
+    pub fn begin_import(self, disk: &dyn Disk) -> io::Result<PendingImport> {
         let has_no_data = matches!(
             self.state,
             State::Empty | State::WithoutCluster | State::UnfinishedRestore | State::UnfinishedTakeover
         );
         if !has_no_data || self.identity.membership != Membership::None {
             let why = match &self.state {
-                State::Above(what) => (*what).to_owned(),
+                State::ParentDirectory(what) => (*what).to_owned(),
                 State::Unreadable(error) => error.to_string(),
                 State::OtherNode(owner) => format!("it belongs to {owner}: choose another --data-dir"),
                 State::Member | State::WithoutCluster => {
@@ -323,25 +325,25 @@ impl Directory {
 
         let mut identity = self.identity;
         identity.count_start(disk)?;
-        disk.open(UNFINISHED, true)?.sync()?;
+        disk.open(UNFINISHED_MARKER, true)?.sync()?;
         disk.sync_dir("")?;
         data_dir::forget_log_and_store(disk)?;
-        Ok(Filling { identity })
+        Ok(PendingImport { identity })
     }
 }
 
-/// A directory that gets its first table and log from a backup, or from etcd.
-pub struct Filling {
+/// A directory that gets its first database and log from a backup, or from etcd.
+pub struct PendingImport {
     pub identity: Identity,
 }
 
-impl Filling {
-    /// Makes the directory that of a member. The table and the log must be durable.
+impl PendingImport {
+    /// Commits the directory as a member's. The database and the log must already be durable.
     pub fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
         self.identity.membership = membership;
         self.identity.departure = None;
         self.identity.save(disk)?;
-        unmark(disk)
+        remove_unfinished_marker(disk)
     }
 }
 
@@ -358,18 +360,18 @@ pub fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> Strin
 
 fn without_identity(disk: &dyn Disk) -> io::Result<State> {
     let mut remains = data_dir::remains(disk)?;
-    remains.extend(is_unfinished(disk)?.then(|| UNFINISHED.to_owned()));
+    remains.extend(is_unfinished(disk)?.then(|| UNFINISHED_MARKER.to_owned()));
     // These names may be anything else of the user's, such as plain files.
     let has_files = |dir: &str| disk.list(dir).is_ok_and(|files| !files.is_empty());
     let has_node = |dir: &str| disk.list(dir).is_ok_and(|files| files.iter().any(|name| name == "identity"));
     Ok(if !remains.is_empty() {
         State::IdentityMissing(remains)
     } else if has_files("member/wal") || has_files("member/snap") || has_node("bellwether") {
-        State::Above(
+        State::ParentDirectory(
             "this is a data directory of etcd, whose data a new cluster would hide: use its subdirectory `bellwether` as DATA_DIR, or run `bellwether etcd`",
         )
     } else if has_node("node-1") && disk.list("")?.iter().any(|name| name == "cluster.json") {
-        State::Above(
+        State::ParentDirectory(
             "this directory has the cluster of `bellwether up`: start it with `bellwether up --data-dir`, or choose another DATA_DIR",
         )
     } else {
@@ -382,10 +384,10 @@ fn index(id: Option<LogId>) -> LogIndex {
 }
 
 fn is_unfinished(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(disk.list("")?.iter().any(|name| name == UNFINISHED))
+    Ok(disk.list("")?.iter().any(|name| name == UNFINISHED_MARKER))
 }
 
-fn unmark(disk: &dyn Disk) -> io::Result<()> {
-    disk.remove(UNFINISHED)?;
+fn remove_unfinished_marker(disk: &dyn Disk) -> io::Result<()> {
+    disk.remove(UNFINISHED_MARKER)?;
     disk.sync_dir("")
 }

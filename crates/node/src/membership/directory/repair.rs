@@ -1,10 +1,10 @@
-//! Replaces a damaged table with a snapshot from another member, before the node starts.
+//! Replaces a corrupt database with a snapshot from another member, before the node starts.
 //!
-//! The table only repeats what the log has committed, so any member's table can take its place, as long as this node's
-//! log continues it. The log and the vote stay, and so the node returns as the same member, with all its promises.
+//! The database holds only what the log has committed, so any member's database can replace it, as long as this node's
+//! log continues from it. The log and the vote are kept, so the node returns as the same member, with all its promises.
 //!
-//! For example, this node's log has the entries from 5,001 on, and node-2's table has reached entry 5,800. The node
-//! takes that table, and applies the rest from its own log. It would not take a table that ends at entry 4,900.
+//! For example, this node's log has the entries from 5,001 on, and node-2's database has reached entry 5,800. The node
+//! takes that database, and applies the rest from its own log. It would not take a database that ends at entry 4,900.
 //!
 //! The directory stays as it is until a whole snapshot has arrived. If no member sends one, the node does not start.
 
@@ -31,12 +31,12 @@ use crate::membership::directory::identity::Identity;
 use crate::membership::discovery::hello::{Hello, LocalNode};
 use crate::membership::invalid;
 
-/// How long a node looks for a sound member before it ends. That outlasts a restart of the others, and a supervisor
-/// tries again anyway.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A transfer that fails may take longer than that, and does not end the search by itself.
+/// How long a node searches for a healthy member before it exits. That outlasts a restart of the others, and a
+/// supervisor retries anyway.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// A failed transfer may outlast the timeout, and must not end the search by itself.
 const MIN_ROUNDS: u32 = 3;
-const ROUND_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Repair {
     local: LocalNode,
@@ -46,14 +46,14 @@ struct Repair {
     log: FoundLog,
 }
 
-/// Repairs the table of a directory that is sound otherwise. `cause` describes the damage.
+/// Repairs the database of a directory that is intact otherwise. `cause` describes the corruption.
 pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Result<()> {
     let disk = world.disk.clone();
     let read = move || io::Result::Ok((Identity::read(&*disk)?, FoundLog::read(&*disk)?));
     let (identity, log) = world.workers.run_blocking(read).await??;
     let member = identity.and_then(|identity| Some((identity.begun()?, identity)));
     let ((cluster, me), identity) = member.ok_or_else(|| invalid(cause))?;
-    // Another member's table would contradict the entries that only this node still has.
+    // Another member's database would contradict the entries that only this node still has.
     if let Some(alarm) = identity.alarm.as_ref().filter(|alarm| alarm.others_lost_it) {
         return Err(invalid(format!("{cause}. Nothing was changed, because {alarm}")));
     }
@@ -71,17 +71,18 @@ pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Re
         return Err(invalid(format!("{cause}. Nothing was changed. {SALVAGE}")));
     }
 
-    tracing::error!("{cause}. Looking for a member that can send a sound table");
+    tracing::error!("{cause}. Looking for a member that can send an intact database");
     let repaired = repair.run(urls, cause).await;
     repaired.and(repair::tidy(&*world.disk))
 }
 
 impl Repair {
-    /// The addresses at which other members may be. The membership itself is in the damaged table.
+    /// The addresses at which other members may be. The membership itself is in the corrupt database.
     fn known_urls(&self) -> io::Result<BTreeSet<String>> {
         let (disk, me) = (&*self.local.disk, self.me.0);
-        let founders = self.local.identity.lock().founders().map(|set| set.members()).unwrap_or_default();
-        let founders = founders.into_iter().map(|(id, member)| (id.0, member.url));
+        let initial_members =
+            self.local.identity.lock().founders().map(|set| set.members()).unwrap_or_default();
+        let initial_members = initial_members.into_iter().map(|(id, member)| (id.0, member.url));
         let met =
             data_dir::load_peers(disk)?.unwrap_or_default().runs.into_iter().map(|it| (it.member, it.url));
         let moved = data_dir::load_addresses(disk)?
@@ -90,7 +91,7 @@ impl Repair {
             .into_iter()
             .map(|it| (it.member, it.to));
 
-        let others = founders.chain(met).chain(moved).filter(|(id, url)| *id != me && !url.is_empty());
+        let others = initial_members.chain(met).chain(moved).filter(|(id, url)| *id != me && !url.is_empty());
         Ok(others.map(|(_, url)| url).chain(self.local.config.peers.iter().cloned()).collect())
     }
 
@@ -98,14 +99,14 @@ impl Repair {
         let (began, mut rounds) = (Instant::now(), 0);
         // The last reason why each member has sent no snapshot.
         let mut reasons = BTreeMap::new();
-        while rounds < MIN_ROUNDS || began.elapsed() < PATIENCE {
+        while rounds < MIN_ROUNDS || began.elapsed() < SEARCH_TIMEOUT {
             for (url, hello) in self.members(&mut urls).await {
-                let name = &hello.answer.name;
+                let name = &hello.response.name;
                 match self.fetch_from(&url, &hello).await {
                     Ok((snapshot, last)) => {
                         self.install(snapshot, last).await?;
                         tracing::warn!(
-                            "Repaired the table with a snapshot from {name}, up to log entry {last}. The damaged one is kept as DATA_DIR/{DAMAGED_FILE}. {AFTER_REPAIR}"
+                            "Repaired the database with a snapshot from {name}, up to log entry {last}. The corrupt one is kept as DATA_DIR/{DAMAGED_FILE}. {AFTER_REPAIR}"
                         );
                         return Ok(());
                     }
@@ -116,7 +117,7 @@ impl Repair {
                 }
             }
             rounds += 1;
-            tokio::time::sleep(ROUND_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
 
         let found = match reasons.is_empty() {
@@ -124,15 +125,20 @@ impl Repair {
             false => Vec::from_iter(reasons.into_values()).join("; "),
         };
         Err(invalid(format!(
-            "{cause}, and no member has sent a sound table ({found}). Nothing was changed. {START_A_SOUND_MEMBER}. {MOVE_ASIDE}"
+            "{cause}, and no member has sent an intact database ({found}). Nothing was changed. {START_A_SOUND_MEMBER}. {MOVE_ASIDE}"
         )))
     }
 
-    /// The other members that answer, the leader and the most advanced first. Adds the addresses that they name to `urls`.
+    /// The other members that respond, the leader and the most advanced first. Adds the addresses that they name to
+    /// `urls`.
     async fn members(&self, urls: &mut BTreeSet<String>) -> Vec<(String, Hello)> {
         let mut members = self.local.ask_each(urls.clone()).await;
         members.retain(|(_, hello)| {
-            let is_ours = hello.answer.begun.as_ref().is_some_and(|begun| begun.cluster == self.cluster);
+            let is_ours = hello
+                .response
+                .bootstrapped
+                .as_ref()
+                .is_some_and(|bootstrapped| bootstrapped.cluster == self.cluster);
             is_ours && hello.member != Some(self.me)
         });
         let named = members.iter().flat_map(|(_, hello)| &hello.urls).filter(|(id, _)| *id != self.me);
@@ -163,14 +169,14 @@ impl Repair {
         match snapshot.applied.last {
             Some(last) if last.index >= at_least && !self.log.contradicts(last) => Ok((snapshot, last)),
             _ => Err(FetchError::Sender(
-                "its table does not fit the entries that this node has committed".to_owned(),
+                "its database does not fit the entries that this node has committed".to_owned(),
             )),
         }
     }
 
     async fn install(&self, snapshot: ReceivedSnapshot, last: LogId) -> io::Result<()> {
-        // The new table may be older than the damaged one. Then the directory must neither take it for an older copy,
-        // nor serve local reads from it before the node has caught up.
+        // The new database may be older than the corrupt one. Then the directory must neither take it for an older
+        // copy, nor serve local reads from it before the node has caught up.
         self.local.change_identity(|identity| {
             identity.table_index = identity.table_index.map(|index| index.min(last.index));
             identity.repaired_term = identity.repaired_term.max(last.term);
@@ -179,7 +185,7 @@ impl Repair {
 
         let disk = self.local.disk.clone();
         self.workers.run("repair", move || repair::replace(&disk, &snapshot)).await??;
-        // An alarm was about the table that is gone now.
+        // Any alarm concerned the database that was just replaced.
         self.local.change_identity(|identity| identity.alarm = None)
     }
 }

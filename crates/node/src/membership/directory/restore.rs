@@ -1,10 +1,10 @@
-//! A new cluster with what a backup holds: one node, which others join.
+//! Bootstraps a single-node cluster from a backup. Other nodes then join it.
 //!
 //! If the same backup is restored on several nodes that name each other, the arbiter keeps one of these clusters,
 //! and the other nodes join it.
 //!
-//! Until the restore is complete, the directory holds the file `restoring`. No node starts on such a directory:
-//! it would find no cluster there and found an empty one. Another restore begins again.
+//! Until the restore is complete, the directory holds the file `restoring`. No node starts on such a directory, because
+//! it would find no cluster there and bootstrap an empty one. Another restore starts over.
 
 use std::io;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use bellwether_base::types::{LogId, Revision};
 use bellwether_store::{BackupFile, Restored};
 use bellwether_wal::Log;
 
-use crate::membership::bootstrap::founding::{Founder, FoundingSet, member_id};
+use crate::membership::bootstrap::founding::{InitialCluster, InitialMember, member_id};
 use crate::membership::directory::Directory;
 use crate::membership::directory::identity::{Membership, Origin};
 
-/// Clients have seen revisions that came after the backup, but hardly so many: etcd's advice.
+/// Clients may have seen revisions after the backup, but hardly this many. The number is etcd's recommendation.
 pub const REVISIONS_AHEAD: Revision = 1_000_000_000;
 
-/// Fills the empty directory of a node that has not started. Its history begins `ahead` revisions after
-/// the backup's end.
+/// Restores a backup into the empty directory of a node that has not started. Its history begins `ahead` revisions
+/// after the end of the backup.
 pub async fn found_with<R: ReadAt + Sync>(
     config: &Config,
     world: &World,
@@ -38,13 +38,13 @@ pub async fn found_with<R: ReadAt + Sync>(
     let mut directory = Directory::inspect(disk.as_ref(), &config.name, &world.workers);
     // The backup takes the place of an etcd whose takeover was not complete.
     directory.identity.etcd = None;
-    let mut filling = directory.fill(disk.as_ref())?;
-    // The first start adds the rest, because that has the store.
-    filling.identity.restore = Some(Restore { digest: backup.digest()?, ..Restore::default() });
+    let mut import = directory.begin_import(disk.as_ref())?;
+    // The first boot adds the other fields, because they come from the open store.
+    import.identity.restore = Some(Restore { digest: backup.digest()?, ..Restore::default() });
 
     let url = config.advertise_url.clone().unwrap_or_else(|| config.url("127.0.0.1", config.port));
-    let (name, incarnation) = (filling.identity.name.clone(), filling.identity.incarnation);
-    let set = FoundingSet::new(vec![Founder { name: name.clone(), incarnation, url }]);
+    let (name, incarnation) = (import.identity.name.clone(), import.identity.incarnation);
+    let set = InitialCluster::new(vec![InitialMember { name: name.clone(), incarnation, url }]);
     let membership = bellwether_raft::founding_membership(&set.members())?;
     let restored = backup.restore_at(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
     let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;
@@ -54,6 +54,9 @@ pub async fn found_with<R: ReadAt + Sync>(
     log.flush().await?;
     let cluster = set.cluster();
     let member = member_id(cluster, &name, incarnation);
-    filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Founder(set) })?;
+    import.finish(
+        disk.as_ref(),
+        Membership::Bootstrapped { cluster, member, origin: Origin::InitialMember(set) },
+    )?;
     Ok(restored)
 }

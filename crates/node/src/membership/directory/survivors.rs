@@ -1,12 +1,13 @@
-//! What is left of a cluster whose majority is lost for good, read from directories of stopped nodes.
+//! Reads the directories of stopped nodes, to recover a cluster that has permanently lost its quorum.
 //!
-//! Opening the log and the table of a node changes both. So the caller hands over disks that keep the
-//! changes elsewhere (`env/overlay.rs`). A new cluster is made of the node that has the longest log
-//! (`restore`): it has another id, so nodes that come back from the old one are refused.
+//! Opening the log and the database of a node modifies both, so the caller passes disks that keep the changes elsewhere
+//! (`env/overlay.rs`). A new cluster is bootstrapped from the node with the longest log (`restore`). It has another id,
+//! so nodes that return from the old cluster are refused.
 //!
-//! A directory on which no node can start still gives what it has. A lone table is the data at an earlier moment.
-//! Of a damaged table, the sound pages are used. A lone log is applied to an empty table, which gives all data if the log reaches back to its first entry.
-//! [`Survivor::flaws`] says what may be missing.
+//! A directory on which no node can start still yields its remaining data. A database without a log is the state at an
+//! earlier moment. A corrupt database contributes its intact pages. A log without a database is applied to an empty
+//! one, which recovers all data if the log reaches back to its first entry. [`Survivor::flaws`] says what may be
+//! missing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +31,7 @@ use crate::membership::directory::identity::{Identity, Membership};
 use crate::membership::directory::{Directory, State};
 use crate::membership::invalid;
 
-/// Read at once, of the log.
+/// The size of one read from the log.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
 /// The entries by which two logs are compared. Two branches may begin with equal entries, such as the blank one of a
@@ -38,9 +39,9 @@ const READ_BYTES: usize = 4 * 1024 * 1024;
 const COMPARED_ENTRIES: u64 = 64;
 
 /// The entry that turned authentication on may be among the missing ones.
-const OPEN_TO_ALL: &str = "AUTHENTICATION IS OFF in the remaining data, even if it was on in the cluster: keep clients away from a node with this data until you have created the users and run `bellwether auth enable`";
+const AUTH_OFF_WARNING: &str = "AUTHENTICATION IS OFF in the remaining data, even if it was on in the cluster: keep clients away from a node with this data until you have created the users and run `bellwether auth enable`";
 
-/// A node that is left.
+/// The data of a stopped node that has survived the loss of its cluster.
 pub struct Survivor {
     /// `None` if the identity is lost.
     pub name: Option<MemberName>,
@@ -48,9 +49,9 @@ pub struct Survivor {
     pub ids: Option<(ClusterId, MemberId)>,
     /// The last entry that it has.
     pub last: Option<LogId>,
-    /// With everything in its log.
+    /// The revision after its whole log is applied.
     pub revision: Revision,
-    /// Who votes, as far as it knows.
+    /// The voters according to its data.
     pub voters: Vec<(MemberId, MemberName)>,
     /// Whether a node could start on the directory.
     pub can_start: bool,
@@ -58,9 +59,9 @@ pub struct Survivor {
     pub has_gaps: bool,
     /// The fault of the directory, and the data that may therefore be missing.
     pub flaws: Vec<String>,
-    /// The directory's own starts, and the last ones of the other members that it knows.
+    /// The last boot of this directory, and the last known boot of each other member.
     boots: BTreeMap<MemberId, BootRecord>,
-    /// The last entry that its table had, which was committed.
+    /// The last entry that its database had, which was committed.
     committed: LogIndex,
     store: Store,
     disk: Arc<dyn Disk>,
@@ -68,11 +69,11 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Reads a directory, and applies what its log has beyond its table. Entries that were never
-    /// committed are among them: their writes were answered by nobody, and may have been done.
+    /// Reads a directory, and applies the log entries that its database lacks. These include uncommitted entries, whose
+    /// writes were never acknowledged, so their clients must allow for either outcome.
     pub async fn open(config: &Config, disk: Arc<dyn Disk>, workers: &Workers) -> io::Result<Self> {
         let (mut flaws, mut has_gaps) = (Vec::new(), false);
-        let identity = unless_damaged(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
+        let identity = unless_corrupt(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
         let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
         let (can_start, table) = match directory {
             Some(Directory { state: State::Member, table, identity, .. }) => {
@@ -87,19 +88,19 @@ impl Survivor {
                 if let Some(Directory { state: State::Refused(_), .. }) = other {
                     flaws.push("a member has refused this directory as an older copy".to_owned());
                 }
-                unless_damaged(FoundLog::read(disk.as_ref()), &mut flaws)?;
-                let table = match unless_damaged(FoundTable::read(disk.as_ref(), workers), &mut flaws)? {
+                unless_corrupt(FoundLog::read(disk.as_ref()), &mut flaws)?;
+                let table = match unless_corrupt(FoundTable::read(disk.as_ref(), workers), &mut flaws)? {
                     Some(table) => table,
-                    None => salvaged_table(&disk, workers, &mut flaws, &mut has_gaps)?,
+                    None => salvage_database(&disk, workers, &mut flaws, &mut has_gaps)?,
                 };
                 (false, table)
             }
         };
 
         let table = table.filter(|table| table.applied.last.is_some());
-        let has_table = table.is_some();
+        let has_database = table.is_some();
         let committed = table.as_ref().and_then(|table| table.applied.last).map_or(0, |last| last.index);
-        if !has_table {
+        if !has_database {
             disk.remove("state.redb")?;
         }
         let store = Store::start(table, disk.clone(), workers, 0, Arc::new(Metrics::default()))?;
@@ -107,16 +108,16 @@ impl Survivor {
 
         for stretch in salvage::stretches(disk.as_ref())? {
             let (next, first) = (next_index(&store), stretch.indexes().start);
-            if first > next && has_table {
+            if first > next && has_database {
                 flaws.push(format!(
-                    "the log has entries from {first} on, which are left out, because the table ends before entry {next}"
+                    "the log has entries from {first} on, which are left out, because the database ends before entry {next}"
                 ));
                 break;
             }
             if first > next {
                 has_gaps = true;
                 flaws.push(format!(
-                    "the table is lost, and the log lacks entries {next} to {}: the keys, leases and users from them are missing, later conditional writes and counters may have other results, and revisions are lower than they were",
+                    "the database is lost, and the log lacks entries {next} to {}: the keys, leases and users from them are missing, later conditional writes and counters may have other results, and revisions are lower than they were",
                     first - 1
                 ));
             }
@@ -128,8 +129,8 @@ impl Survivor {
             flaws.push("the directory contains no data of a node".to_owned());
             return Err(invalid(flaws.join("; ")));
         }
-        if has_gaps && !has_table && !store.auth_enabled() {
-            flaws.push(OPEN_TO_ALL.to_owned());
+        if has_gaps && !has_database && !store.auth_enabled() {
+            flaws.push(AUTH_OFF_WARNING.to_owned());
         }
         if !can_start {
             flaws.push(format!(
@@ -137,13 +138,13 @@ impl Survivor {
             ));
         }
         let ids = identity.as_ref().and_then(|identity| match identity.membership {
-            Membership::Begun { cluster, member, .. } | Membership::Removed { cluster, member } => {
+            Membership::Bootstrapped { cluster, member, .. } | Membership::Removed { cluster, member } => {
                 Some((cluster, member))
             }
             Membership::None | Membership::Agreed(_) => None,
         });
         let voters = applied.membership.at.map_or(Ok(Vec::new()), |_| voters(&applied.membership.bytes))?;
-        let known = unless_damaged(PeerBoots::load(disk.clone()), &mut flaws)?;
+        let known = unless_corrupt(PeerBoots::load(disk.clone()), &mut flaws)?;
         let mut boots = known.map(|known| known.all()).unwrap_or_default();
         boots.extend(ids.map(|(_, member)| member).zip(identity.as_ref().and_then(Identity::last_boot)));
         let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
@@ -242,8 +243,8 @@ impl Survivor {
     }
 }
 
-/// The sound part of a damaged table, unless the log gives all data anyway.
-fn salvaged_table(
+/// The intact part of a corrupt database, unless the log gives all data anyway.
+fn salvage_database(
     disk: &Arc<dyn Disk>,
     workers: &Workers,
     flaws: &mut Vec<String>,
@@ -257,7 +258,7 @@ fn salvaged_table(
     }
     let Salvaged { mended_pages, lost, keys, lost_leases } = match bellwether_store::salvage(disk) {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
-            flaws.push(format!("nothing of the table can be salvaged: {error}"));
+            flaws.push(format!("nothing of the database can be salvaged: {error}"));
             return Ok(None);
         }
         salvaged => salvaged?,
@@ -270,7 +271,7 @@ fn salvaged_table(
         ));
     }
     if !*has_gaps {
-        flaws.push("no key of the table is lost".to_owned());
+        flaws.push("no key of the database is lost".to_owned());
     }
     flaws.extend(lost.iter().map(|LostRows { from, to }| {
         format!("lost: changes between revisions {from} and {to}. A key whose last change was among them has its earlier state")
@@ -287,8 +288,8 @@ fn salvaged_table(
     FoundTable::read(disk.as_ref(), workers)
 }
 
-/// Turns damage into a flaw. Other errors, such as a missing permission, are no reason to leave data out.
-fn unless_damaged<T>(read: io::Result<T>, flaws: &mut Vec<String>) -> io::Result<Option<T>> {
+/// Turns corruption into a flaw. Other errors, such as a missing permission, are no reason to leave data out.
+fn unless_corrupt<T>(read: io::Result<T>, flaws: &mut Vec<String>) -> io::Result<Option<T>> {
     match read {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             flaws.push(error.to_string());
@@ -306,7 +307,7 @@ fn next_index(store: &Store) -> LogIndex {
 fn apply(stretch: &Stretch, store: &Store, config: &Config) -> io::Result<()> {
     while next_index(store) < stretch.indexes().end {
         for entry in stretch.read(next_index(store), READ_BYTES)? {
-            // The table came from a later leader, who has replaced the rest of this log.
+            // The database came from a later leader, which has replaced the rest of this log.
             if store.applied().last.is_some_and(|last| entry.id.term < last.term) {
                 return Ok(());
             }

@@ -1,17 +1,16 @@
-//! Members that moved: another port, another host, another `ADVERTISE_URL`.
+//! Finds members that have moved to another port, host or `ADVERTISE_URL`.
 //!
 //! The membership in the log has an address for each member. A member that starts elsewhere is
 //! found like this:
 //!
-//! 1. It registers with the others (`register`) and says by which URL and port it is reached.
-//!    Who hears that keeps to the address that works. Where none does, it tries what the member
-//!    said and its own `PEERS` ([`Locator::locate`]).
-//! 2. A node that cannot reach a member looks for it at its own `PEERS`, and asks whom it finds
-//!    there ([`Locator::look_for`]): so all may move at once.
+//! 1. It registers with the others (`register`), and reports its URL and port. The receiver keeps the known address if
+//!    that works. Otherwise it tries the reported one and its own `PEERS` ([`Locator::locate`]).
+//! 2. A node that cannot reach a member searches its own `PEERS`, and asks the nodes that it finds there
+//!    ([`Locator::relocate`]), so all members may move at once.
 //! 3. A node that calls a member later and does not reach it looks in the same places
 //!    ([`Locator::look_for_silent`]).
-//! 4. Nobody is believed: an address counts when the member itself answers there. It is written
-//!    down before it is used ([`Locator::note_move`]).
+//! 4. An address counts only when the member itself responds there. It is persisted before it is used
+//!    ([`Locator::note_move`]).
 //! 5. The leader puts the new address into the membership (`changes`), where `/status`,
 //!    etcd's member list and members that come back find it.
 
@@ -33,12 +32,12 @@ use bellwether_raft::network::addresses::{Addresses, Move};
 
 use crate::membership::discovery::hello::{Hello, LocalNode};
 
-/// What a message tells of where its sender is.
+/// The hints in a message about the address of its sender.
 #[derive(Clone, Debug, Default)]
 pub struct SenderPlace {
-    /// As the sender thinks that it is reached; empty from version 0.2.0.
+    /// The URL that the sender believes it has. Empty from version 0.2.0.
     pub url: String,
-    /// The connection came from there.
+    /// The source address of the connection.
     pub ip: Option<IpAddr>,
 }
 
@@ -53,9 +52,9 @@ impl SenderPlace {
     }
 }
 
-/// How often a member that is not reached is looked for: it may be down for long.
-const LOOK_FOR_SILENT: Duration = Duration::from_secs(5);
-/// Senders that the log does not name: a few new members at most.
+/// The interval between searches for an unreachable member, which may be down for a long time.
+const RELOCATE_INTERVAL: Duration = Duration::from_secs(5);
+/// The limit of remembered senders that the log does not list. There are a few new members at most.
 const MAX_UNNAMED: usize = 16;
 
 pub fn load(disk: &dyn Disk) -> io::Result<Addresses> {
@@ -88,12 +87,12 @@ fn with_host(url: &str, ip: IpAddr) -> Option<String> {
 pub struct Locator {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
-    /// Members that the log does not name yet, and where they answered.
+    /// Members that the log does not name yet, and where they responded.
     pub unnamed: Mutex<BTreeMap<MemberId, String>>,
 }
 
 impl Locator {
-    /// Where a member is: as the membership says, or as this node found it.
+    /// The URL of a member, from the membership or from this node's own search.
     pub fn url_of(&self, member: MemberId) -> Option<String> {
         let peer = self.consensus.peer(member).map(|peer| peer.url());
         peer.or_else(|| self.unnamed.lock().get(&member).cloned())
@@ -102,30 +101,35 @@ impl Locator {
     /// Looks for members that this node called and did not reach, though they may be alive elsewhere.
     pub async fn look_for_silent(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(LOOK_FOR_SILENT).await;
+            tokio::time::sleep(RELOCATE_INTERVAL).await;
             for member in self.consensus.view().members {
                 if self.consensus.peer(member.id).is_some_and(|peer| peer.is_silent()) {
-                    self.look_for(member.id).await;
+                    self.relocate(member.id).await;
                 }
             }
         }
     }
 
-    /// The addresses of `urls` at which that very member answers, in their order.
-    async fn answering(&self, member: MemberId, run: Option<Run>, urls: &[String]) -> Vec<(String, Hello)> {
+    /// The addresses of `urls` at which that very member responds, in their order.
+    async fn responding_urls(
+        &self,
+        member: MemberId,
+        run: Option<Run>,
+        urls: &[String],
+    ) -> Vec<(String, Hello)> {
         let answered = self.local.ask_each(urls.to_vec()).await.into_iter();
         let is_it = |hello: &Hello| hello.member == Some(member) && run.is_none_or(|run| run == hello.run);
         answered.filter(|(_, hello)| is_it(hello)).collect()
     }
 
-    /// Where a member is that has just registered; `None` when it is not reached anywhere.
+    /// Finds the URL of a member that has just registered. `None` if it is unreachable.
     pub async fn locate(&self, member: MemberId, request: &RegisterRequest) -> Option<String> {
         let known = self.consensus.peer(member)?.url();
         let run = request.header.as_ref().and_then(|header| header.run);
-        let here = self.answering(member, run, std::slice::from_ref(&known)).await.pop();
-        // While it is reached, only its own ADVERTISE_URL is better.
+        let here = self.responding_urls(member, run, std::slice::from_ref(&known)).await.pop();
+        // While the known URL works, only the member's own ADVERTISE_URL is preferred to it.
         let candidates = match &here {
-            Some((_, hello)) => match &hello.answer.advertise {
+            Some((_, hello)) => match &hello.response.advertise {
                 Some(advertised) if *advertised != known => vec![advertised.clone()],
                 _ => return Some(known),
             },
@@ -134,30 +138,30 @@ impl Locator {
                 guesses.into_iter().flatten().chain(self.local.config.peers.iter().cloned()).collect()
             }
         };
-        let found = self.answering(member, run, &candidates).await;
-        let advertised = found.iter().find(|(url, hello)| hello.answer.advertise.as_ref() == Some(url));
+        let found = self.responding_urls(member, run, &candidates).await;
+        let advertised = found.iter().find(|(url, hello)| hello.response.advertise.as_ref() == Some(url));
         let Some((url, _)) = advertised.or(found.first()) else { return here.map(|(url, _)| url) };
         self.note_move(member, url).await;
         Some(url.clone())
     }
 
-    /// Looks where this node itself is reached, for one that is alone: nobody else would tell it. False
-    /// when it is reached nowhere.
+    /// Finds the URL of a node that is the only member, and so has no peer to report it. Returns false if the node is
+    /// unreachable.
     pub async fn locate_itself(&self) -> bool {
         let (me, config) = (self.consensus.me(), &self.local.config);
         let Some(known) = self.consensus.url_in_membership(me) else { return false };
         let moved = with_port(&known, config.port.into());
         let urls: Vec<String> = config.advertise_url.iter().cloned().chain([known]).chain(moved).collect();
-        let found = self.answering(me, None, &urls).await;
+        let found = self.responding_urls(me, None, &urls).await;
         let Some((url, _)) = found.first() else { return false };
         self.note_move(me, url).await;
         true
     }
 
-    /// Finds the sender of a message whom the log here does not name yet: where it says that it is, where it
-    /// calls from, or where the other members have it.
+    /// Locates a sender that this node's log does not list yet: at the URL that it reports, at its source address, or
+    /// at the URL that other members have for it.
     pub async fn find_unnamed(&self, member: MemberId, place: &SenderPlace) {
-        let found = match self.answering(member, None, &place.urls()).await.into_iter().next() {
+        let found = match self.responding_urls(member, None, &place.urls()).await.into_iter().next() {
             Some((url, _)) => Some(url),
             None => self.search(member).await.into_iter().next(),
         };
@@ -173,8 +177,8 @@ impl Locator {
         self.unnamed.lock().remove(&member);
     }
 
-    /// Looks for a member that does not answer where it should be; true when it was found.
-    pub async fn look_for(&self, member: MemberId) -> bool {
+    /// Searches for a member that does not respond at its known URL. Returns whether it was found.
+    pub async fn relocate(&self, member: MemberId) -> bool {
         if self.is_fixed(member) {
             return false;
         }
@@ -197,7 +201,7 @@ impl Locator {
             .is_some_and(|it| self.local.config.fixed_peers.contains_key(&it.name))
     }
 
-    /// The URLs at which a member answers, among those that this node and the other members know.
+    /// The URLs at which a member responds, among those that this node and the other members know.
     async fn search(&self, member: MemberId) -> Vec<String> {
         let asked = self.local.known_urls(&self.consensus);
         let (mut found, mut hints) = (Vec::new(), Vec::new());
@@ -209,7 +213,7 @@ impl Locator {
         }
         if found.is_empty() {
             let hints: Vec<String> = hints.into_iter().map(|(_, url)| url).collect();
-            found.extend(self.answering(member, None, &hints).await.into_iter().map(|(url, _)| url));
+            found.extend(self.responding_urls(member, None, &hints).await.into_iter().map(|(url, _)| url));
         }
         found
     }

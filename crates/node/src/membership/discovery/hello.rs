@@ -1,5 +1,5 @@
-//! "Who are you?": the one message that needs no common cluster, both ways. [`LocalNode`] asks it, and answers
-//! it for this node.
+//! The hello, by which nodes exchange their identities. It is the only message that needs no common cluster.
+//! [`LocalNode`] sends it, and responds to it for this node.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,22 +23,22 @@ use bellwether_raft::network::refusal_kind;
 use bellwether_raft::timing::Timing;
 use bellwether_raft::types::{decode_member, encode_member};
 
-use crate::membership::bootstrap::decide::{Acquaintance, Answer, Begun};
-use crate::membership::bootstrap::founding::{Founder, FoundingSet};
+use crate::membership::bootstrap::decide::{BootstrappedCluster, DiscoveredPeer, PeerResponse};
+use crate::membership::bootstrap::founding::{InitialCluster, InitialMember};
 use crate::membership::directory::identity::Identity;
 use crate::membership::directory::small_files::SmallFiles;
 use crate::membership::discovery::hello_times::HelloTimes;
 use crate::membership::invalid;
 
-/// A peer's reply: what bootstrap looks at, and what identifies the process.
+/// A peer's response: the input of the bootstrap decision, and the identity of the process.
 #[derive(Clone, Debug)]
 pub struct Hello {
-    pub answer: Answer,
+    pub response: PeerResponse,
     pub run: Run,
     pub member: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub committed: Option<LogId>,
-    /// Where the cluster's members are, when one has begun there.
+    /// The URLs of the members, if the peer has a cluster.
     pub urls: Vec<(MemberId, String)>,
     /// The data of an etcd that the peer takes over, or has taken over.
     pub etcd: Option<EtcdData>,
@@ -66,30 +66,32 @@ fn decode(url: &str, reply: pb::HelloReply) -> io::Result<Hello> {
     let known = |known: pb::Acquaintance| {
         let name = MemberName::parse(&known.name).map_err(invalid)?;
         let incarnation = incarnation(&known.incarnation)?;
-        Ok::<_, io::Error>(Acquaintance { url: known.url, name, incarnation })
+        Ok::<_, io::Error>(DiscoveredPeer { url: known.url, name, incarnation })
     };
     let knows = reply.knows.into_iter().map(known).collect::<io::Result<_>>()?;
-    let founders = reply.founders.iter().map(Founder::decode).collect::<io::Result<Vec<_>>>()?;
+    let founders = reply.founders.iter().map(InitialMember::decode).collect::<io::Result<Vec<_>>>()?;
     let (mut members, mut urls) = (Vec::new(), Vec::new());
     for member in reply.membership.unwrap_or_default().members {
         let (id, member) = decode_member(&member)?;
         urls.push((id, member.url));
         members.push((member.name, member.incarnation));
     }
-    let answer = Answer {
+    let response = PeerResponse {
         name: MemberName::parse(&me.name).map_err(invalid)?,
         incarnation: incarnation(&me.incarnation)?,
         advertise: Some(me.advertise).filter(|url| !url.is_empty()),
         peers: reply.peers as usize,
         knows,
-        recorded: (!founders.is_empty()).then(|| FoundingSet::new(founders)),
+        recorded: (!founders.is_empty()).then(|| InitialCluster::new(founders)),
         refused: reply.refused_clusters.into_iter().map(ClusterId).collect::<BTreeSet<_>>(),
-        begun: reply.begun.then_some(Begun { cluster: ClusterId(reply.cluster), members }),
+        bootstrapped: reply
+            .begun
+            .then_some(BootstrappedCluster { cluster: ClusterId(reply.cluster), members }),
     };
     let some_member = |id: u64| (id != 0).then_some(MemberId(id));
     let run = me.run.unwrap_or_default();
     Ok(Hello {
-        answer,
+        response,
         run,
         member: some_member(reply.member),
         leader: some_member(reply.leader),
@@ -117,8 +119,8 @@ pub struct LocalNode {
     pub disk: Arc<dyn Disk>,
     pub uses_tls: bool,
     pub identity: Mutex<Identity>,
-    /// The nodes that answered at the URLs in `PEERS`.
-    pub acquaintances: Mutex<Vec<Acquaintance>>,
+    /// The nodes that responded at the URLs in `PEERS`.
+    pub discovered_peers: Mutex<Vec<DiscoveredPeer>>,
     pub hello_times: HelloTimes,
     pub small_files: SmallFiles,
     /// Held while the identity is saved. `identity` is not, because every hello reads it.
@@ -133,14 +135,14 @@ impl LocalNode {
             disk: world.disk.clone(),
             uses_tls: world.security.tls.is_some(),
             identity: Mutex::new(identity),
-            acquaintances: Mutex::default(),
+            discovered_peers: Mutex::default(),
             hello_times: HelloTimes::default(),
             small_files: SmallFiles::new(world.workers.clone()),
             saving_identity: Mutex::default(),
         }
     }
 
-    /// The deadlines for a node whose round trip is not known.
+    /// The deadlines for a node whose RTT is not known.
     pub fn timing(&self) -> Timing {
         Timing::from(&*self.config)
     }
@@ -156,24 +158,24 @@ impl LocalNode {
         self.attempt(url).await.ok()
     }
 
-    /// Asks all URLs at the same time. Returns those that answer, in their order.
+    /// Asks all URLs at the same time. Returns those that respond, in their order.
     pub async fn ask_each(&self, urls: impl IntoIterator<Item = String>) -> Vec<(String, Hello)> {
         let ask = |url: String| async move { self.ask(&url).await.map(|hello| (url, hello)) };
         join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// The URLs at which other members may answer: those of the membership, and `PEERS`.
+    /// The URLs at which other members may respond: those of the membership, and `PEERS`.
     pub fn known_urls(&self, consensus: &Consensus) -> BTreeSet<String> {
         let others = consensus.view().members.into_iter().filter(|member| member.id != consensus.me());
         others.map(|member| member.url).chain(self.config.peers.iter().cloned()).collect()
     }
 
-    /// Asks once. The error is `None` if nothing answers in time, or if the peer is still starting.
+    /// Asks once. The error is `None` if nothing responds in time, or if the peer is still starting.
     pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
         self.attempt_as(url, pb::HelloRequest::default()).await
     }
 
-    /// With a header in the `request`, the peer learns which cluster asks, and for whom it takes the peer.
+    /// With a header in the `request`, the peer learns the caller's cluster, and which member the caller expects.
     pub async fn attempt_as(&self, url: &str, request: pb::HelloRequest) -> Result<Hello, Option<String>> {
         let request = pb::HelloRequest { me: Some(self.introduction()), ..request };
         let dialling = self.dial(url);
@@ -213,15 +215,16 @@ impl LocalNode {
         saved
     }
 
-    /// The reply to another node's hello, without the guard's report. `consensus` is `None` before this node has a cluster.
+    /// The reply to another node's hello, without the guard's report. `consensus` is `None` before this node has a
+    /// cluster.
     pub fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
         let me = self.introduction();
-        let knows = self.acquaintances.lock().clone();
+        let knows = self.discovered_peers.lock().clone();
         let identity = self.identity.lock();
         let founders = identity.founders().map(|set| set.members()).unwrap_or_default();
         let founders: Vec<_> = founders.iter().map(|(id, member)| encode_member(id.0, member)).collect();
         let begun = identity.begun();
-        let founders_cluster = identity.founders().map(FoundingSet::cluster);
+        let founders_cluster = identity.founders().map(InitialCluster::cluster);
         pb::HelloReply {
             me: Some(me),
             knows: knows
@@ -235,7 +238,7 @@ impl LocalNode {
             cluster: begun.map(|(cluster, _)| cluster).or(founders_cluster).map_or(0, |cluster| cluster.0),
             member: begun.map_or(0, |(_, member)| member.0),
             begun: begun.is_some(),
-            // Until the engine runs, the founders are the members.
+            // Until the engine runs, the initial members are the members.
             membership: consensus.map(membership).or_else(|| {
                 let members = founders.clone();
                 begun.map(|_| Membership { format: 0, configs: Vec::new(), members })

@@ -1,8 +1,8 @@
-//! Decides how long to wait for the answer to a hello, which comes before any round trip is measured.
+//! Decides how long to wait for the response to a hello, which comes before any RTT is measured.
 //!
-//! Nodes are asked in rounds, and a round lasts as long as its slowest answer. A wait that is long enough for
+//! Nodes are asked in rounds, and a round lasts as long as its slowest response. A wait that is long enough for
 //! another continent would slow down each round on a LAN in which one machine is off. So the wait follows the
-//! earlier answers: those of the same URL, or else of any. A call that is given up continues, so that a late
+//! earlier responses: those of the same URL, or else of any. A call that is given up continues, so that a late
 //! answer lengthens the next wait.
 
 use std::collections::BTreeMap;
@@ -12,19 +12,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The wait on a LAN, where only a busy CPU delays an answer.
-const SHORTEST_WAIT: Duration = Duration::from_millis(600);
-/// The time between two looks whether another answer has shortened the wait.
-const LOOK: Duration = Duration::from_millis(100);
+/// The wait on a LAN, where only a busy CPU delays a response.
+const MIN_TIMEOUT: Duration = Duration::from_millis(600);
+/// The interval at which a call checks whether another response has shortened its timeout.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Limit of remembered URLs. A cluster has far fewer members, but a joining node may name any address.
 const MAX_URLS: usize = 1024;
 
-/// The time of the last answer from each URL. Clones share them.
+/// The time of the last response from each URL. Clones share them.
 #[derive(Clone, Default)]
 pub struct HelloTimes(Arc<Mutex<BTreeMap<String, Duration>>>);
 
 impl HelloTimes {
-    /// `None` before the first answer.
+    /// `None` before the first response.
     pub fn longest(&self) -> Option<Duration> {
         self.0.lock().values().max().copied()
     }
@@ -42,12 +42,11 @@ impl HelloTimes {
             Some(result.inspect(|_| times.note(asked, began.elapsed())))
         });
         loop {
-            if let Ok(result) = tokio::time::timeout(LOOK, &mut calling).await {
+            if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut calling).await {
                 return result.ok().flatten();
             }
             let own = self.0.lock().get(url).copied();
-            if own.or_else(|| self.longest()).is_some_and(|last| began.elapsed() >= SHORTEST_WAIT + last * 2)
-            {
+            if own.or_else(|| self.longest()).is_some_and(|last| began.elapsed() >= MIN_TIMEOUT + last * 2) {
                 return None;
             }
         }
@@ -74,7 +73,7 @@ mod tests {
         let ask = |url, takes| times.wait(url, ms(2400), tokio::time::sleep(ms(takes)).map(Ok::<(), ()>));
         let began = Instant::now();
         let round = tokio::join!(ask("near", 0), ask("far", 1200), ask("off", 60_000));
-        assert_eq!((round, began.elapsed()), ((Some(Ok(())), None, None), SHORTEST_WAIT));
+        assert_eq!((round, began.elapsed()), ((Some(Ok(())), None, None), MIN_TIMEOUT));
 
         tokio::time::sleep(ms(700)).await;
         assert_eq!(ask("far", 1200).await, Some(Ok(())));

@@ -15,14 +15,14 @@ const CHOICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Conflicts {
-    present: Option<Present>,
+    present: Option<ActiveConflict>,
     /// Earlier conflicts with other sides, each with the time of its end.
     ended: Vec<(Instant, Conflict)>,
     /// The log has a conflict, but not yet its end.
     is_open_in_log: bool,
 }
 
-struct Present {
+struct ActiveConflict {
     conflict: Conflict,
     /// The time since which it has had these sides.
     since: Instant,
@@ -34,11 +34,11 @@ impl Conflicts {
         self.present.as_ref().map(|present| &present.conflict)
     }
 
-    /// Takes the result of a round. The figures of a side that serves change in each of them.
+    /// Takes the result of a round. The statistics of a serving side change in every round.
     pub fn update(&mut self, conflict: Option<Conflict>) {
         let now = Instant::now();
         let has_other_sides =
-            |present: &mut Present| Some(outline(&present.conflict)) != conflict.as_ref().map(outline);
+            |present: &mut ActiveConflict| Some(outline(&present.conflict)) != conflict.as_ref().map(outline);
         self.ended.retain(|(at, _)| now < *at + CHOICE_TIMEOUT);
         self.ended.extend(self.present.take_if(has_other_sides).map(|ended| (now, ended.conflict)));
 
@@ -54,7 +54,7 @@ impl Conflicts {
             tracing::warn!("Conflict: {}: {conflict}. {CHOOSE_A_HISTORY}", conflict.cause());
             self.is_open_in_log = true;
         }
-        self.present = Some(Present { conflict, since, is_logged });
+        self.present = Some(ActiveConflict { conflict, since, is_logged });
     }
 
     /// The newest recent conflict in which this node has heard from `node`, or else the present one.

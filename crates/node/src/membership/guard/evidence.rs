@@ -80,7 +80,7 @@ pub fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
     }
 }
 
-/// `reply` is from a node with a cluster, which has answered at `url`.
+/// `reply` is from a node with a cluster, which has responded at `url`.
 pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
     let name = MemberName::parse(reply.me.as_ref().map_or("", |me| &me.name)).map_err(invalid)?;
     let member = MemberId(reply.member);

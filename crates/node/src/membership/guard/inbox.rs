@@ -19,14 +19,14 @@ pub struct Inbox {
     /// By their addresses.
     callers: BTreeMap<String, Caller>,
     pub refusals: BTreeMap<MemberId, String>,
-    /// Counts the news after which this node must decide again before it answers a member.
+    /// Counts the events after which this node must decide again before it responds to a member.
     pub demands: u64,
 }
 
 #[derive(Clone, Copy)]
 struct Caller {
     called_at: Instant,
-    /// The member that it wanted.
+    /// The member that the caller expected at this address.
     called_as: Option<MemberId>,
     /// The last call that it made because its settings have this node's address.
     named_at: Option<Instant>,
@@ -42,7 +42,7 @@ impl Caller {
 impl Inbox {
     /// Returns whether the call says something new.
     pub fn note_call(&mut self, url: String, called_as: MemberId, is_in_its_settings: bool) -> bool {
-        self.forget_quiet();
+        self.expire_callers();
         let known = self.callers.get(&url).copied();
         if known.is_none() && self.callers.len() >= MAX_CALLERS {
             return false;
@@ -60,11 +60,11 @@ impl Inbox {
     }
 
     pub fn callers(&mut self) -> Vec<(String, Link)> {
-        self.forget_quiet();
+        self.expire_callers();
         self.callers.iter().map(|(url, caller)| (url.clone(), caller.link())).collect()
     }
 
-    fn forget_quiet(&mut self) {
+    fn expire_callers(&mut self) {
         self.callers.retain(|_, caller| caller.called_at.elapsed() < CALLER_TIMEOUT);
     }
 }

@@ -49,14 +49,14 @@ use crate::health::{Exit, Gate, Health};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The time in which the reply to an operator's choice leaves this node, before it closes its ports.
-const LAST_REPLY: Duration = Duration::from_millis(200);
+const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 pub struct Guard {
     local: Arc<LocalNode>,
     log: Log,
     log_reads: SmallFiles,
     store: Store,
-    /// The identity forgets them when this node leaves its cluster, which a round may outlast.
+    /// A copy of the ids, because the identity loses them when this node leaves its cluster, which a round may outlast.
     ids: OnceLock<(ClusterId, MemberId)>,
     health: Arc<Health>,
     pub boots: Arc<PeerBoots>,
@@ -175,7 +175,8 @@ impl Guard {
     }
 
     /// Notes that a member has started with a log that ends at this index. If it lacks applied entries and no leader
-    /// is there to send them, it may elect one without them, so this node answers no new call until the next decision.
+    /// is there to send them, it may elect one without them, so this node responds to no new call until the next
+    /// decision.
     pub fn note_start(&self, consensus: &Consensus, log_end: LogIndex) {
         let applied = self.store.applied().last.map_or(0, |last| last.index);
         if log_end < applied && consensus.leader().is_none() {
@@ -193,7 +194,7 @@ impl Guard {
         self.inbox.lock().callers()
     }
 
-    /// Notes that a member takes this node for a copy. This node answers no new call until the arbiter has decided.
+    /// Notes that a member takes this node for a copy. This node responds to no new call until the arbiter has decided.
     pub fn note_refusal(&self, member: MemberId, why: &str) {
         // The advice depends on that decision.
         let why = why.strip_suffix(MOVE_ASIDE).map_or(why, |why| why.trim_end_matches(['.', ' ']));
@@ -236,9 +237,9 @@ impl Guard {
     /// Returns when this node may start consensus, which is at once unless it is fenced.
     pub async fn until_unfenced(&self) -> Result<(), Exit> {
         while self.arbiter.lock().record().fence.is_some() {
-            let (is_unsettled, _) = self.decide(None).await?;
+            let (is_changing, _) = self.decide(None).await?;
             if self.arbiter.lock().record().fence.is_some() {
-                self.pause(is_unsettled).await;
+                self.pause(is_changing).await;
             }
         }
         Ok(())
@@ -252,26 +253,26 @@ impl Guard {
                 && self.health.is_open()
                 && self.conflict().is_none()
                 && consensus.leader().is_some();
-            let mut is_unsettled = false;
+            let mut is_changing = false;
             if !is_quiet || self.has_news(consensus, &self.targets(Some(consensus)), &confirmed).await {
                 match self.decide(Some(consensus)).await {
-                    Ok(result) => (is_unsettled, confirmed) = result,
+                    Ok(result) => (is_changing, confirmed) = result,
                     Err(exit) => return exit,
                 }
             }
             self.save_evidence(consensus);
-            self.pause(is_unsettled).await;
+            self.pause(is_changing).await;
         }
     }
 
-    async fn pause(&self, is_unsettled: bool) {
+    async fn pause(&self, is_changing: bool) {
         tokio::time::sleep(SHORT_INTERVAL).await;
-        if !is_unsettled {
+        if !is_changing {
             let _ = tokio::time::timeout(POLL_INTERVAL - SHORT_INTERVAL, self.news.notified()).await;
         }
     }
 
-    /// Writes down what a member that has gone had applied, because it may return with an older copy after this node
+    /// Persists the applied index of an unreachable member, because it may return with an older copy after this node
     /// has restarted.
     fn save_evidence(&self, consensus: &Consensus) {
         let mut members = consensus.view().members.into_iter();
@@ -288,13 +289,14 @@ impl Guard {
         }
     }
 
-    /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that answered.
+    /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that
+    /// responded.
     async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, BTreeSet<String>), Exit> {
         let demands = self.inbox.lock().demands;
         let (mut round, confirmed) = self.round(consensus).await;
         let _deciding = self.deciding.lock().await;
         if self.local.identity.lock().is_departing() {
-            tokio::time::sleep(LAST_REPLY).await;
+            tokio::time::sleep(REPLY_GRACE_PERIOD).await;
             return Err(Exit::StartAfresh);
         }
 
@@ -315,7 +317,7 @@ impl Guard {
             let record = arbiter.record().clone();
             self.save(move |identity| identity.record = record).await.map_err(Exit::failed)?;
         }
-        let is_unsettled = action == Action::Wait || arbiter.stance() != before.stance();
+        let is_changing = action == Action::Wait || arbiter.stance() != before.stance();
         *self.arbiter.lock() = arbiter;
         self.conflicts.lock().update(conflict);
 
@@ -328,14 +330,14 @@ impl Guard {
                 self.is_cleared.send_replace(inbox.demands == demands);
             }
             Action::Wait => {}
-            // Its engine has open streams, which only a new start ends for certain.
+            // The engine has open streams, which only a restart reliably closes.
             Action::Fence if consensus.is_some() => return Err(Exit::StartAfresh),
             Action::Fence => {}
             Action::Depart(departure) => return Err(self.depart(departure).await),
             Action::Refuse(why) => return Err(self.refuse(format!("{why}. {MOVE_ASIDE}")).await),
             Action::Remove => return Err(self.remove().await),
         }
-        Ok((is_unsettled, confirmed))
+        Ok((is_changing, confirmed))
     }
 
     async fn save(&self, change: impl FnOnce(&mut Identity) + Send + 'static) -> io::Result<()> {

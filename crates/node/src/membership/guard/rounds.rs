@@ -1,7 +1,7 @@
-//! Asks the nodes that may be in conflict with this one, as seldom as is safe.
+//! Polls the nodes that may be in conflict with this one, as rarely as is safe.
 //!
 //! A healthy cluster asks nobody, because its pings prove that each address leads to the right member. So there is a
-//! round only at the start, without a leader, during a conflict, or when something answers at an address in doubt.
+//! round only at the start, without a leader, during a conflict, or when something responds at an address in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ impl Guard {
         targets
     }
 
-    /// Whether anything answers at an address that may not lead to a member. `confirmed` are those that did in the
+    /// Whether anything responds at an address that may not lead to a member. `confirmed` are those that did in the
     /// last round.
     pub(super) async fn has_news(
         &self,
@@ -53,30 +53,31 @@ impl Guard {
         join_all(asking).await.iter().any(Option::is_some)
     }
 
-    /// Also returns the addresses at which members have answered.
+    /// Also returns the addresses at which members have responded.
     pub(super) async fn round(&self, consensus: Option<&Consensus>) -> (Round, BTreeSet<String>) {
         let targets = &self.targets(consensus);
-        // Taken before the questions, so a member that lacks its entries has not merely answered earlier.
+        // The sample is taken before the requests, so a member cannot lack its entries merely because it responded
+        // earlier.
         let sample = match consensus.and_then(Consensus::leader) {
             Some(_) => None,
             None => Some(self.sample().await),
         };
-        let mut answers = self.ask_all(targets, sample).await;
+        let mut responses = self.ask_all(targets, sample).await;
 
         // A node that was removed, or was down for long, may not know the leader.
         let (cluster, me) = self.ids();
-        let hellos = answers.iter().filter_map(|(_, _, hello)| hello.as_ref());
+        let hellos = responses.iter().filter_map(|(_, _, hello)| hello.as_ref());
         let hellos = hellos.filter(|hello| hello.report.as_ref().is_some_and(|it| it.cluster == cluster));
         let leaders = hellos.filter_map(|hello| hello.urls.iter().find(|(id, _)| Some(*id) == hello.leader));
         let unknown = leaders.filter(|(id, url)| *id != me && !targets.contains_key(url));
         let unknown: Targets = unknown.map(|(_, url)| (url.clone(), Link::default())).collect();
-        answers.extend(self.ask_all(&unknown, sample).await);
+        responses.extend(self.ask_all(&unknown, sample).await);
 
         let mut round = Round { may_be_new: self.local.config.may_be_new(), ..Round::default() };
         let mut confirmed = BTreeSet::new();
-        // A node that answers at several addresses is known by one that this node's own cluster uses.
-        answers.sort_by_key(|(url, link, _)| (!link.is_configured(), url.clone()));
-        for (url, link, hello) in answers {
+        // A node that responds at several addresses is known by one that this node's own cluster uses.
+        responses.sort_by_key(|(url, link, _)| (!link.is_configured(), url.clone()));
+        for (url, link, hello) in responses {
             let Some(hello) = hello else {
                 round.silent.insert(url, link);
                 continue;
@@ -103,18 +104,18 @@ impl Guard {
         let ask =
             async |(url, link): (&String, &Link)| (url.clone(), *link, self.ask(url, *link, sample).await);
         let mut asking: FuturesUnordered<_> = targets.iter().map(ask).collect();
-        let mut answers = Vec::new();
-        while let Some(answer) = asking.next().await {
-            answers.push(answer);
-            if self.may_cut_short(targets, &answers) {
+        let mut responses = Vec::new();
+        while let Some(response) = asking.next().await {
+            responses.push(response);
+            if self.may_end_round_early(targets, &responses) {
                 break;
             }
         }
-        answers
+        responses
     }
 
-    /// A start need not wait for outdated entries in `PEERS` if all members have answered, and outnumber them.
-    fn may_cut_short(&self, targets: &Targets, answers: &[(String, Link, Option<Hello>)]) -> bool {
+    /// A start need not wait for outdated entries in `PEERS` if all members have responded, and outnumber them.
+    fn may_end_round_early(&self, targets: &Targets, responses: &[(String, Link, Option<Hello>)]) -> bool {
         let cluster = self.ids().0;
         let is_member = |(_, link, hello): &&(String, Link, Option<Hello>)| {
             let report = hello.as_ref().and_then(|hello| hello.report.as_ref());
@@ -122,7 +123,7 @@ impl Guard {
         };
         let members = targets.values().filter(|link| link.member.is_some()).count();
         self.arbiter.lock().stance().state == State::Checking
-            && answers.iter().filter(is_member).count() == members
+            && responses.iter().filter(is_member).count() == members
             && members + 1 > targets.len() - members
     }
 

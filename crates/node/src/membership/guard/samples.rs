@@ -1,8 +1,8 @@
 //! Compares this node's log with a member's at a few points.
 //!
-//! If all disks are put back to snapshots of running nodes, no boot gives that away. The older ones may then elect a
-//! leader without the newest, and even use its terms again, so that other entries get the same ids. Raft takes equal ids
-//! for equal entries, so a sample has checksums.
+//! If all disks are rolled back to snapshots of running nodes, no boot gives that away. The older ones may then elect a
+//! leader without the newest, and even use its terms again, so that other entries get the same ids. Raft takes equal
+//! ids for equal entries, so a sample has checksums.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use bellwether_wal::EntryKind;
 use super::Guard;
 use crate::membership::discovery::hello::{log_id, log_id_message};
 
-/// A hello must be answered even if the disk is slow, so the checksum is left out after this time.
+/// A hello must get a response even if the disk is slow, so the checksum is left out after this time.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Guard {
@@ -41,7 +41,10 @@ impl Guard {
                 && vote.term == sample.leader_term
                 && vote.voted_for != sample.leader
         });
-        if has_other_leader || self.has_twin(sample.applied).await || self.has_twin(sample.last).await {
+        if has_other_leader
+            || self.has_conflicting_entry(sample.applied).await
+            || self.has_conflicting_entry(sample.last).await
+        {
             return Overlap::Contradicts;
         }
 
@@ -62,7 +65,7 @@ impl Guard {
     }
 
     /// Whether this node has an entry with the same id, and another payload.
-    async fn has_twin(&self, entry: Option<log_sample::Entry>) -> bool {
+    async fn has_conflicting_entry(&self, entry: Option<log_sample::Entry>) -> bool {
         let Some(log_sample::Entry { id: Some(id), checksum: Some(theirs) }) = entry else { return false };
         self.checksum(log_id(id)).await.is_some_and(|own| own != theirs)
     }

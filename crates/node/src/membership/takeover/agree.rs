@@ -1,18 +1,18 @@
-//! The members of a stopped etcd agree on the one whose data the cluster continues with.
+//! The members of a stopped etcd agree on the member from whose data the new cluster is bootstrapped.
 //!
-//! Each node tells the others where its log ends, and which member it *follows*. A node follows a member whose log
-//! is at least as new as its own, and writes that down first. The member that a majority follows, itself included,
-//! has the newest log of this majority, and founds the cluster.
+//! Each node tells the others where its log ends, and which member it *follows*. A node follows a member whose log is
+//! at least as new as its own, and persists that choice first. The member that a majority follows, itself included, has
+//! the newest log of this majority, and bootstraps the cluster.
 //!
-//! Only one member can ever found it. Two majorities share a node, and a node leaves the member that it follows only
-//! if that member itself follows another one by then. So it has given up, for good: the members that it follows
-//! only get newer. `choose` is the whole rule, and its test walks through every order of events.
+//! Only one member can ever bootstrap it. Two majorities share a node, and a node stops following a member only if that
+//! member itself follows another one by then. Such a member has withdrawn permanently, because it only ever switches to
+//! newer logs. `choose` is the whole rule, and its test explores every order of events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::health::Exit;
-use crate::membership::bootstrap::decide::missing;
-use crate::membership::bootstrap::run::{Bootstrap, Hellos, answers, ask_all, heard};
+use crate::membership::bootstrap::decide::describe_missing_peers;
+use crate::membership::bootstrap::run::{Bootstrap, Hellos, ask_all, responded, responses};
 use crate::membership::changes::join;
 use crate::membership::discovery::hello::Hello;
 use bellwether_base::advice::{ETCD_HAS_MORE, ETCD_MEMBER_LOST};
@@ -24,8 +24,8 @@ enum Choice {
     Wait,
     /// Follow this member from now on.
     Follow(u64),
-    /// Found the cluster.
-    Found,
+    /// Bootstrap the cluster.
+    Bootstrap,
 }
 
 fn voters(etcd: &EtcdData) -> BTreeSet<u64> {
@@ -33,22 +33,23 @@ fn voters(etcd: &EtcdData) -> BTreeSet<u64> {
     sets.flat_map(|set| set.voters.iter().copied()).collect()
 }
 
-/// `others` are the answers of other members in one round.
+/// `others` are the responses of other members in one round.
 fn choose<'a>(me: &'a EtcdData, others: impl Iterator<Item = &'a EtcdData>) -> Choice {
     let voters = voters(me);
-    let heard = others.filter(|other| other.cluster == me.cluster).chain([me]);
-    let heard: BTreeMap<u64, &EtcdData> = heard.map(|etcd| (etcd.member, etcd)).collect();
-    let heard: Vec<&EtcdData> = heard.into_values().filter(|etcd| voters.contains(&etcd.member)).collect();
+    let responded = others.filter(|other| other.cluster == me.cluster).chain([me]);
+    let responded: BTreeMap<u64, &EtcdData> = responded.map(|etcd| (etcd.member, etcd)).collect();
+    let responded: Vec<&EtcdData> =
+        responded.into_values().filter(|etcd| voters.contains(&etcd.member)).collect();
     let majority = voters.len() / 2 + 1;
-    let followers = heard.iter().filter(|etcd| etcd.source == me.member).count();
+    let followers = responded.iter().filter(|etcd| etcd.source == me.member).count();
     if me.source == me.member && followers >= majority {
-        return Choice::Found;
+        return Choice::Bootstrap;
     }
-    let has_given_up =
+    let has_withdrawn =
         |etcd: &&EtcdData| etcd.member == me.source && ![0, etcd.member].contains(&etcd.source);
-    let is_free = [0, me.member].contains(&me.source) || heard.iter().any(has_given_up);
-    let newest = heard.iter().max_by_key(|etcd| (etcd.term, etcd.index, etcd.member));
-    match newest.filter(|newest| is_free && heard.len() >= majority && newest.member != me.source) {
+    let is_free = [0, me.member].contains(&me.source) || responded.iter().any(has_withdrawn);
+    let newest = responded.iter().max_by_key(|etcd| (etcd.term, etcd.index, etcd.member));
+    match newest.filter(|newest| is_free && responded.len() >= majority && newest.member != me.source) {
         Some(newest) => Choice::Follow(newest.member),
         None => Choice::Wait,
     }
@@ -62,21 +63,22 @@ impl Bootstrap {
         let me = local.identity.lock().incarnation;
         let is_copy = |hello: &Hello| {
             let theirs = hello.etcd.as_ref().map(|theirs| (theirs.cluster, theirs.member));
-            theirs == Some((etcd.cluster, etcd.member)) && hello.answer.incarnation != me
+            theirs == Some((etcd.cluster, etcd.member)) && hello.response.incarnation != me
         };
-        if let Some((url, _)) = heard(&hellos).find(|(_, hello)| is_copy(hello)) {
+        if let Some((url, _)) = responded(&hellos).find(|(_, hello)| is_copy(hello)) {
             return Err(Exit::Failed(format!(
                 "the node at {url} has the data of the same member of etcd: give each node the directory of its own member"
             )));
         }
-        let begun = heard(&hellos).find_map(|(url, hello)| Some((url, hello.answer.begun.as_ref()?.cluster)));
-        if let Some((url, cluster)) = begun {
+        let bootstrapped = responded(&hellos)
+            .find_map(|(url, hello)| Some((url, hello.response.bootstrapped.as_ref()?.cluster)));
+        if let Some((url, cluster)) = bootstrapped {
             return self.join_source(etcd, &hellos, url, cluster).await;
         }
-        match choose(etcd, heard(&hellos).filter_map(|(_, hello)| hello.etcd.as_ref())) {
-            Choice::Wait => Ok(Some(waits_for(etcd, &hellos))),
+        match choose(etcd, responded(&hellos).filter_map(|(_, hello)| hello.etcd.as_ref())) {
+            Choice::Wait => Ok(Some(describe_wait(etcd, &hellos))),
             Choice::Follow(source) => self.change(EtcdData { source, ..etcd.clone() }).map(|()| None),
-            Choice::Found => {
+            Choice::Bootstrap => {
                 let members = etcd.members.clone().map(|members| with_addresses(members, etcd, &hellos, me));
                 self.change(EtcdData { members, founds: true, ..etcd.clone() })?;
                 Err(Exit::StartAfresh)
@@ -100,22 +102,22 @@ impl Bootstrap {
                 "waiting: the node at {url} belongs to cluster {cluster}, and not to the cluster of the etcd that this node takes over"
             )));
         }
-        let mut known = heard(hellos).filter_map(|(_, hello)| hello.etcd.as_ref());
+        let mut known = responded(hellos).filter_map(|(_, hello)| hello.etcd.as_ref());
         if known.any(|theirs| theirs.founds && theirs.index < etcd.committed) {
             return Err(Exit::Failed(format!(
                 "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. {ETCD_HAS_MORE}"
             )));
         }
         match join::ask(&self.local, cluster, hellos).await? {
-            join::Asked::Accepted(member) => {
+            join::JoinOutcome::Accepted(member) => {
                 self.persist_join(cluster, member, None).await.map(|()| None).map_err(Exit::failed)
             }
-            join::Asked::Wait(why) => Ok(Some(why)),
+            join::JoinOutcome::Wait(why) => Ok(Some(why)),
         }
     }
 }
 
-/// Where the other members may be: at their addresses in etcd, or at those that the settings name.
+/// The candidate addresses of the other members: their peer URLs in etcd, and those in the settings.
 fn urls(etcd: &EtcdData, peers: &[String]) -> Vec<String> {
     let members = etcd.members.iter().flat_map(|members| &members.members);
     let others = members.filter(|member| member.id != etcd.member).map(|member| member.url.clone());
@@ -123,7 +125,7 @@ fn urls(etcd: &EtcdData, peers: &[String]) -> Vec<String> {
     urls.into_iter().collect()
 }
 
-fn waits_for(etcd: &EtcdData, hellos: &Hellos) -> String {
+fn describe_wait(etcd: &EtcdData, hellos: &Hellos) -> String {
     match etcd.source {
         source if ![0, etcd.member].contains(&source) => {
             format!("waiting for member {source:x} of etcd, which has the newest data. {ETCD_MEMBER_LOST}")
@@ -132,13 +134,13 @@ fn waits_for(etcd: &EtcdData, hellos: &Hellos) -> String {
             "waiting for the other nodes to agree".to_owned()
         }
         _ => format!(
-            "{}. A node founds the cluster once a majority of etcd's members have started as nodes",
-            missing(&answers(hellos))
+            "{}. A node bootstraps the cluster once a majority of etcd's members have started as nodes",
+            describe_missing_peers(&responses(hellos))
         ),
     }
 }
 
-/// Puts the URLs into the membership at which the nodes have found each other.
+/// Updates the membership with the URLs at which the nodes have reached each other.
 fn with_addresses(
     mut membership: Membership,
     etcd: &EtcdData,
@@ -146,9 +148,9 @@ fn with_addresses(
     me: Incarnation,
 ) -> Membership {
     let mut found = BTreeMap::new();
-    for (url, hello) in heard(hellos) {
+    for (url, hello) in responded(hellos) {
         found.extend(hello.etcd.as_ref().map(|theirs| (theirs.member, url.clone())));
-        let mine = hello.answer.knows.iter().find(|known| known.incarnation == me);
+        let mine = hello.response.knows.iter().find(|known| known.incarnation == me);
         found.extend(mine.map(|known| (etcd.member, known.url.clone())));
     }
     for member in &mut membership.members {
@@ -170,8 +172,8 @@ mod tests {
         /// The member that each node follows, or 0. This is on disk.
         follows: [u64; NODES],
         founds: [bool; NODES],
-        /// The answers in this round: the member that each other node follows.
-        heard: [[Option<u64>; NODES]; NODES],
+        /// The responses in this round: the member that each other node follows.
+        responded: [[Option<u64>; NODES]; NODES],
     }
 
     fn etcd(node: usize, source: u64) -> EtcdData {
@@ -181,30 +183,30 @@ mod tests {
         EtcdData { cluster: 9, member, index: member, members: Some(members), source, ..EtcdData::default() }
     }
 
-    /// `node` acts on its answers, and begins a new round.
+    /// `node` acts on its responses, and begins a new round.
     fn act(world: &World, node: usize) -> World {
-        let others = (0..NODES).filter_map(|other| Some(etcd(other, world.heard[node][other]?)));
+        let others = (0..NODES).filter_map(|other| Some(etcd(other, world.responded[node][other]?)));
         let others: Vec<EtcdData> = others.collect();
         let mut next = world.clone();
-        next.heard[node] = Default::default();
+        next.responded[node] = Default::default();
         match choose(&etcd(node, world.follows[node]), others.iter()) {
             Choice::Wait => {}
             Choice::Follow(source) => {
                 assert!(source > node as u64, "member {source} lacks entries of node {node}");
                 next.follows[node] = source;
             }
-            Choice::Found => next.founds[node] = true,
+            Choice::Bootstrap => next.founds[node] = true,
         }
         next
     }
 
     fn ask(world: &World, node: usize, other: usize) -> World {
         let mut next = world.clone();
-        next.heard[node][other] = Some(world.follows[other]);
+        next.responded[node][other] = Some(world.follows[other]);
         next
     }
 
-    /// Everything that can happen next. A crash forgets the answers, and so does an action.
+    /// Everything that can happen next. A crash forgets the responses, and so does an action.
     fn successors(world: &World) -> Vec<World> {
         let running = (0..NODES).filter(|node| !world.founds[*node]);
         let next = running.flat_map(|node| {
@@ -214,8 +216,8 @@ mod tests {
         next.collect()
     }
 
-    /// Whether a member founds the cluster, if all that have not yet done so go on without a crash.
-    fn ends_well(mut world: World) -> bool {
+    /// Whether a member bootstraps the cluster if all nodes continue without a crash.
+    fn eventually_bootstraps(mut world: World) -> bool {
         for _ in 0..4 {
             for node in 0..NODES {
                 for other in (0..NODES).filter(|other| *other != node) {
@@ -231,18 +233,22 @@ mod tests {
     }
 
     #[test]
-    fn one_member_founds_the_cluster_in_any_order_of_events() {
+    fn one_member_bootstraps_the_cluster_in_any_order_of_events() {
         let mut seen = BTreeSet::from([World::default()]);
         let mut frontier: Vec<World> = seen.iter().cloned().collect();
-        let mut founders = BTreeSet::new();
+        let mut sources = BTreeSet::new();
         while let Some(world) = frontier.pop() {
-            let founding: Vec<usize> = (0..NODES).filter(|node| world.founds[*node]).collect();
-            assert!(founding.len() <= 1, "two clusters, while the nodes follow {:?}", world.follows);
-            founders.extend(founding.iter().copied());
-            assert!(!founding.is_empty() || ends_well(world.clone()), "stuck at {:?}", world.follows);
+            let bootstrapping: Vec<usize> = (0..NODES).filter(|node| world.founds[*node]).collect();
+            assert!(bootstrapping.len() <= 1, "two clusters, while the nodes follow {:?}", world.follows);
+            sources.extend(bootstrapping.iter().copied());
+            assert!(
+                !bootstrapping.is_empty() || eventually_bootstraps(world.clone()),
+                "stuck at {:?}",
+                world.follows
+            );
             frontier.extend(successors(&world).into_iter().filter(|next| seen.insert(next.clone())));
         }
-        assert_eq!(founders, [1, 2].into(), "the oldest log has no majority");
+        assert_eq!(sources, [1, 2].into(), "the oldest log has no majority");
     }
 
     #[test]

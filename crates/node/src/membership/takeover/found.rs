@@ -1,7 +1,7 @@
-//! Founds the cluster with the data of one member of etcd.
+//! Bootstraps the cluster from the data of one member of etcd.
 //!
-//! The node begins as the only voter. The other members are in the membership with the ids that they had, like
-//! members that an operator has added: each votes once it has joined, and has received everything.
+//! The node starts as the only voter. The other members keep their ids, and are listed like members that an operator
+//! has added: each is promoted once it has joined and caught up.
 //!
 //! A crash at any point leaves a directory without a cluster, and the next start begins again.
 
@@ -28,7 +28,7 @@ use super::Takeover;
 const FIRST: LogId = LogId { term: 0, index: 0 };
 
 impl Takeover<'_> {
-    /// Founds the cluster with the state in `backup`, followed by the commands that only the predecessor's log had.
+    /// Bootstraps the cluster from the state in `backup`, followed by the commands that only the predecessor's log had.
     pub async fn found<R: ReadAt + Send + Sync + 'static>(
         self,
         data: EtcdData,
@@ -40,7 +40,7 @@ impl Takeover<'_> {
         let membership = membership(config, &directory.identity, &data);
         directory.identity.etcd = Some(data.clone());
 
-        let filling = directory.fill(disk.as_ref())?;
+        let import = directory.begin_import(disk.as_ref())?;
         let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
         let restore = move || backup.restore(&to, &workers, bytes, 0);
         let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
@@ -51,12 +51,13 @@ impl Takeover<'_> {
         for entry in std::iter::once(first).chain(entries) {
             log.append(vec![entry], Box::new(drop))?;
         }
-        // The table has this entry. Without it, a member that joins receives the table.
+        // The database already has this entry. Purging it makes a new member receive a snapshot instead of replaying
+        // it.
         log.purge(FIRST).await?;
         log.flush().await?;
 
         let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
-        filling.finish(disk.as_ref(), Membership::Begun { cluster, member, origin: Origin::Joined })?;
+        import.finish(disk.as_ref(), Membership::Bootstrapped { cluster, member, origin: Origin::Joined })?;
         tracing::info!(
             "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
             began.elapsed().as_secs_f64()
@@ -65,7 +66,7 @@ impl Takeover<'_> {
     }
 }
 
-/// An entry after the founding entry. `time_ms` is the present time, because the predecessor did not log any.
+/// An entry after the seed entry. `time_ms` is the current time, because the predecessor did not log any.
 fn entry(index: LogIndex, command: Command, time_ms: u64) -> Entry {
     let commands = vec![command];
     let batch = CommandBatch { format: format_of(&commands), time_ms, commands, lease_clock_ms: 0 };

@@ -1,9 +1,9 @@
-//! Founds a cluster with the data of a stopped cluster of another program. `bellwether_etcd::takeover` reads that
+//! Bootstraps a cluster from the data of a stopped cluster of another program. `bellwether_etcd::takeover` reads that
 //! data, and explains the whole procedure.
 //!
-//! Each node notes what its predecessor had ([`Takeover::wait_for_others`]). The nodes then `agree` on the one with
-//! the newest log, which starts afresh and founds the cluster from a backup, later commands and the members
-//! ([`Takeover::found`]).
+//! Each node records the position of its predecessor's log ([`Takeover::wait_for_others`]). The nodes then `agree` on
+//! the one with the newest log, which restarts and bootstraps the cluster from a backup, the later commands and the
+//! member list ([`Takeover::found`]).
 
 mod agree;
 mod found;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::config::Config;
 use crate::data_dir;
-use crate::membership::changes::awaited;
+use crate::membership::changes::placeholder_member;
 use crate::membership::directory::Directory;
 use crate::membership::directory::identity::{Identity, Membership};
 use bellwether_base::env::{Disk, World};
@@ -22,13 +22,13 @@ use bellwether_base::proto::log::{self, EtcdData};
 use bellwether_base::proto::peer::NewMember;
 use bellwether_raft::types::encode_member;
 
-/// How far a data directory has come with a takeover.
+/// The progress of a takeover in a data directory.
 pub enum Stage {
-    /// The directory has no cluster yet. It may have the notes of an earlier start.
+    /// The directory has no cluster yet. An earlier boot may have recorded the predecessor's data.
     Open(Option<EtcdData>),
     /// Its cluster continues with this data.
     Done(EtcdData),
-    /// It has a cluster of its own, or it cannot be read, which the node explains when it opens it.
+    /// The directory has a cluster of its own, or is unreadable, which the node reports when it opens it.
     Unconcerned,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Takeover<'a> {
         Ok(Self { config, world, directory })
     }
 
-    /// Notes the predecessor's data, about which the node will talk to the others once it runs.
+    /// Records the predecessor's data, which the node reports to the others once it runs.
     pub fn wait_for_others(mut self, data: EtcdData) -> io::Result<()> {
         self.directory.identity.etcd = Some(data);
         self.directory.identity.save(self.world.disk.as_ref())
@@ -66,10 +66,11 @@ impl<'a> Takeover<'a> {
 /// A member of the stopped cluster, as a member that has not started yet.
 pub fn awaited_member(id: u64, url: String, is_learner: bool) -> io::Result<log::Member> {
     let new = NewMember { url, stays_learner: is_learner, replaces: 0 };
-    Ok(encode_member(id, &awaited(&new).map_err(invalid)?))
+    Ok(encode_member(id, &placeholder_member(&new).map_err(invalid)?))
 }
 
-/// Refuses a node that has begun to take over the data of an etcd which is gone. It would found an empty cluster.
+/// Refuses a node whose takeover is unfinished if etcd's directory is gone, because it would bootstrap an empty
+/// cluster.
 pub(crate) fn check_present(identity: &Identity, etcd: Option<&Arc<dyn Disk>>) -> io::Result<()> {
     match identity.etcd.is_some() && identity.membership == Membership::None && etcd.is_none() {
         true => Err(invalid(

@@ -3,7 +3,7 @@
 use bellwether_base::types::{ClusterId, MemberId};
 
 use super::model::{Change, Machine, Member, NODES, Site};
-use crate::membership::arbiter::planted::{Mistake, is_made};
+use crate::membership::arbiter::planted::{PlantedBug, is_planted};
 use crate::membership::boots::BootRecord;
 
 fn majority(members: &[Member]) -> usize {
@@ -36,7 +36,7 @@ impl Site {
 
         let dir = &mut self.machines[witness].dir;
         let is_copy = dir.boots.get(&member).is_some_and(|known| {
-            let has_lost = boot.has_lost_entries_of(known) && !is_made(Mistake::AppliedIgnored);
+            let has_lost = boot.has_lost_entries_of(known) && !is_planted(PlantedBug::AppliedIgnored);
             known.run != boot.run && (!boot.descends_from(known.run) || has_lost)
         });
         if is_copy {

@@ -1,8 +1,8 @@
 //! Takes three voters and a learner through every short sequence of an operator's actions.
 //!
 //! After each action the nodes settle, the rules of `docs/reference/guarantees.md` are checked, and every leader
-//! acknowledges a write. Then an operator follows the advice, once for each choice that it offers, and must end with one
-//! working cluster. `model` has the nodes.
+//! acknowledges a write. Then an operator follows the advice, once for each choice that it offers, and must end with
+//! one working cluster. `model` has the nodes.
 
 mod consensus;
 mod model;
@@ -13,7 +13,7 @@ use bellwether_doctor::{Conflict, Side};
 
 use self::model::{Change, Directory, NODES, Settings, Site, node_of};
 use super::State;
-use super::planted::{MADE, Mistake};
+use super::planted::{PLANTED, PlantedBug};
 
 const VOTERS: &[usize] = &[0, 1, 2];
 const LEARNER: usize = 3;
@@ -28,12 +28,12 @@ enum Snapshot {
     Staggered,
     /// Of running nodes, which have not restarted since.
     Live,
-    /// Of one running node after the other, none of which had written down how far the others were.
+    /// Of one running node after the other, none of which had recorded how far the others were.
     Sequential,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Act {
+enum OperatorAction {
     /// Stops these nodes, or starts them if the first one is stopped.
     Switch(&'static [usize]),
     Restart(&'static [usize]),
@@ -47,54 +47,54 @@ enum Act {
     ScaleDown(&'static [usize]),
 }
 
-const ACTS: [Act; 28] = [
-    Act::Switch(&[0]),
-    Act::Switch(&[2]),
-    Act::Switch(&[LEARNER]),
-    Act::Switch(&[1, 2]),
-    Act::Switch(&[1, 2, LEARNER]),
-    Act::Restart(&[0, 1, 2, LEARNER]),
-    Act::Wipe(&[0]),
-    Act::Wipe(&[1]),
-    Act::Wipe(VOTERS),
-    Act::Restore(&[0]),
-    Act::Restore(VOTERS),
-    Act::RestoreOtherBackup(&[1]),
-    Act::Recover(&[0]),
-    Act::Recover(&[LEARNER]),
-    Act::RollBack(Snapshot::Cold, &[0]),
-    Act::RollBack(Snapshot::Cold, &[0, 1]),
-    Act::RollBack(Snapshot::Cold, VOTERS),
-    Act::RollBack(Snapshot::Staggered, VOTERS),
-    Act::RollBack(Snapshot::Live, &[0]),
-    Act::RollBack(Snapshot::Live, &[1]),
-    Act::RollBack(Snapshot::Live, VOTERS),
-    Act::RollBack(Snapshot::Sequential, &[0, 1, 2, LEARNER]),
-    Act::Configure(Settings::Alone, &[0]),
-    Act::Configure(Settings::Peers, VOTERS),
-    Act::Configure(Settings::Join(0), &[1]),
-    Act::Configure(Settings::Join(1), &[0]),
-    Act::ScaleDown(&[2]),
-    Act::ScaleDown(&[1, 2, LEARNER]),
+const ACTIONS: [OperatorAction; 28] = [
+    OperatorAction::Switch(&[0]),
+    OperatorAction::Switch(&[2]),
+    OperatorAction::Switch(&[LEARNER]),
+    OperatorAction::Switch(&[1, 2]),
+    OperatorAction::Switch(&[1, 2, LEARNER]),
+    OperatorAction::Restart(&[0, 1, 2, LEARNER]),
+    OperatorAction::Wipe(&[0]),
+    OperatorAction::Wipe(&[1]),
+    OperatorAction::Wipe(VOTERS),
+    OperatorAction::Restore(&[0]),
+    OperatorAction::Restore(VOTERS),
+    OperatorAction::RestoreOtherBackup(&[1]),
+    OperatorAction::Recover(&[0]),
+    OperatorAction::Recover(&[LEARNER]),
+    OperatorAction::RollBack(Snapshot::Cold, &[0]),
+    OperatorAction::RollBack(Snapshot::Cold, &[0, 1]),
+    OperatorAction::RollBack(Snapshot::Cold, VOTERS),
+    OperatorAction::RollBack(Snapshot::Staggered, VOTERS),
+    OperatorAction::RollBack(Snapshot::Live, &[0]),
+    OperatorAction::RollBack(Snapshot::Live, &[1]),
+    OperatorAction::RollBack(Snapshot::Live, VOTERS),
+    OperatorAction::RollBack(Snapshot::Sequential, &[0, 1, 2, LEARNER]),
+    OperatorAction::Configure(Settings::Alone, &[0]),
+    OperatorAction::Configure(Settings::Peers, VOTERS),
+    OperatorAction::Configure(Settings::Join(0), &[1]),
+    OperatorAction::Configure(Settings::Join(1), &[0]),
+    OperatorAction::ScaleDown(&[2]),
+    OperatorAction::ScaleDown(&[1, 2, LEARNER]),
 ];
 
-impl Act {
+impl OperatorAction {
     fn nodes(self) -> &'static [usize] {
         match self {
-            Act::Switch(nodes)
-            | Act::Restart(nodes)
-            | Act::Wipe(nodes)
-            | Act::Restore(nodes)
-            | Act::RestoreOtherBackup(nodes)
-            | Act::Recover(nodes)
-            | Act::RollBack(_, nodes)
-            | Act::Configure(_, nodes)
-            | Act::ScaleDown(nodes) => nodes,
+            OperatorAction::Switch(nodes)
+            | OperatorAction::Restart(nodes)
+            | OperatorAction::Wipe(nodes)
+            | OperatorAction::Restore(nodes)
+            | OperatorAction::RestoreOtherBackup(nodes)
+            | OperatorAction::Recover(nodes)
+            | OperatorAction::RollBack(_, nodes)
+            | OperatorAction::Configure(_, nodes)
+            | OperatorAction::ScaleDown(nodes) => nodes,
         }
     }
 }
 
-/// What the operator has in the drawer.
+/// The snapshots and backups that the operator has kept.
 struct Archive {
     snapshots: Vec<(Snapshot, Vec<Directory>)>,
     backups: [Vec<u64>; 2],
@@ -112,7 +112,7 @@ fn write(site: &mut Site) {
 
 fn restart(site: &mut Site, nodes: &[usize]) {
     nodes.iter().for_each(|node| site.machines[*node].process = None);
-    site.settle();
+    site.run_until_stable();
     write(site);
 }
 
@@ -155,25 +155,27 @@ fn set_up(settings: [Settings; NODES]) -> (Site, Archive) {
     (site, Archive { snapshots, backups: [backup, older_backup] })
 }
 
-fn perform(site: &mut Site, archive: &Archive, act: Act) {
+fn perform(site: &mut Site, archive: &Archive, act: OperatorAction) {
     let is_on = site.machines[act.nodes()[0]].is_on;
     for node in act.nodes().iter().copied() {
         match act {
-            Act::Switch(_) => site.machines[node].is_on = !is_on,
-            Act::Restart(_) => {}
-            Act::Wipe(_) => site.machines[node].dir = Directory::default(),
-            Act::Restore(_) => site.machines[node].dir = site.restored(node, &archive.backups[0]),
-            Act::RestoreOtherBackup(_) => site.machines[node].dir = site.restored(node, &archive.backups[1]),
-            Act::Recover(_) => {
+            OperatorAction::Switch(_) => site.machines[node].is_on = !is_on,
+            OperatorAction::Restart(_) => {}
+            OperatorAction::Wipe(_) => site.machines[node].dir = Directory::default(),
+            OperatorAction::Restore(_) => site.machines[node].dir = site.restored(node, &archive.backups[0]),
+            OperatorAction::RestoreOtherBackup(_) => {
+                site.machines[node].dir = site.restored(node, &archive.backups[1])
+            }
+            OperatorAction::Recover(_) => {
                 site.machines[node].dir = site.restored(node, &site.machines[node].dir.writes())
             }
-            Act::RollBack(kind, _) => {
+            OperatorAction::RollBack(kind, _) => {
                 let (_, snapshot) =
                     archive.snapshots.iter().find(|(taken, _)| *taken == kind).expect("it was taken");
                 site.machines[node].dir = snapshot[node].clone();
             }
-            Act::Configure(settings, _) => site.machines[node].settings = settings,
-            Act::ScaleDown(_) => {
+            OperatorAction::Configure(settings, _) => site.machines[node].settings = settings,
+            OperatorAction::ScaleDown(_) => {
                 remove(site, node);
                 site.machines[node].is_on = false;
             }
@@ -188,16 +190,16 @@ fn remove(site: &mut Site, node: usize) {
     members.retain(|member| member.node != node);
     if members.iter().any(|member| member.is_voter) {
         site.append(leader, Change::Members(members));
-        site.settle();
+        site.run_until_stable();
     }
 }
 
 fn is_one_cluster(site: &Site) -> bool {
-    let is_sound = |node: usize| {
+    let is_healthy = |node: usize| {
         let has_no_conflict = site.machines[node].process.as_ref().is_some_and(|it| it.conflict.is_none());
         has_no_conflict && site.acknowledges(node).is_some()
     };
-    site.leaders().len() == 1 && (0..NODES).all(is_sound)
+    site.leaders().len() == 1 && (0..NODES).all(is_healthy)
 }
 
 /// Whether the settings or the members of one node name the other.
@@ -230,7 +232,7 @@ fn check_state(site: &Site) -> Verdict {
 }
 
 /// The rules that compare the state after an action with the one before it.
-fn check_change(before: &Site, after: &Site, act: Act) -> Verdict {
+fn check_change(before: &Site, after: &Site, act: OperatorAction) -> Verdict {
     let [leader] = before.leaders()[..] else { return Ok(()) };
     let dir = &before.machines[leader].dir;
     let last_write = *dir.writes().last().expect("each leader has written");
@@ -244,7 +246,7 @@ fn check_change(before: &Site, after: &Site, act: Act) -> Verdict {
         return Err("a minority or a learner has stopped a quorum".to_owned());
     }
 
-    if let Act::RollBack(_, [node]) = act {
+    if let OperatorAction::RollBack(_, [node]) = act {
         let is_member = after.machines[*node].dir.ids == before.machines[*node].dir.ids;
         let takes_part = after.machines[*node].process.as_ref().is_some_and(|it| it.is_cleared);
         let is_witnessed = is_member && untouched > 0 && before.acknowledges(*node).is_some();
@@ -253,12 +255,12 @@ fn check_change(before: &Site, after: &Site, act: Act) -> Verdict {
         }
     }
 
-    // Stopping the winner must not revive a cluster that has given way to it.
+    // Stopping the winner must not revive a cluster that has yielded to it.
     let is_loser = |node: &usize| {
         let is_own_member = before.machines[*node].dir.members().iter().any(|it| it.node == leader);
         before.state(*node) == Some(State::Held) && is_own_member && before.machines[*node].dir.ids != dir.ids
     };
-    let stops = matches!(act, Act::Switch(nodes) if before.machines[nodes[0]].is_on);
+    let stops = matches!(act, OperatorAction::Switch(nodes) if before.machines[nodes[0]].is_on);
     if stops && after.leaders().iter().filter(|it| !continues(it)).any(is_loser) {
         return Err("an old cluster has revived".to_owned());
     }
@@ -270,7 +272,7 @@ fn follow_advice(mut site: Site, choice: usize) -> Result<usize, String> {
     site.machines.iter_mut().for_each(|machine| machine.is_on = true);
     let mut choices = None;
     for _ in 0..MAX_ADVICE {
-        site.settle();
+        site.run_until_stable();
         check_state(&site)?;
         if is_one_cluster(&site) {
             return Ok(choices.unwrap_or(1));
@@ -312,7 +314,7 @@ fn resolve(site: &mut Site, conflict: &Conflict, kept: &Side) -> Verdict {
             }
         }
     }
-    site.settle();
+    site.run_until_stable();
 
     let dirs = site.machines.iter().map(|machine| &machine.dir);
     let on_disk: BTreeSet<u64> = dirs.flat_map(|dir| [dir.writes(), dir.kept.concat()].concat()).collect();
@@ -351,10 +353,10 @@ fn recover(site: &mut Site) {
 }
 
 /// Returns the state after an action, unless that breaks a rule.
-fn attempt(site: &Site, archive: &Archive, act: Act) -> Result<Site, String> {
+fn attempt(site: &Site, archive: &Archive, act: OperatorAction) -> Result<Site, String> {
     let mut next = site.clone();
     perform(&mut next, archive, act);
-    next.settle();
+    next.run_until_stable();
     check_state(&next)?;
     check_change(site, &next, act)?;
 
@@ -365,9 +367,14 @@ fn attempt(site: &Site, archive: &Archive, act: Act) -> Result<Site, String> {
 }
 
 /// Returns the number of sequences that it has tried.
-fn walk(site: &Site, archive: &Archive, path: &mut Vec<Act>, depth: usize) -> Result<usize, String> {
+fn walk(
+    site: &Site,
+    archive: &Archive,
+    path: &mut Vec<OperatorAction>,
+    depth: usize,
+) -> Result<usize, String> {
     let mut sequences = 0;
-    for act in ACTS {
+    for act in ACTIONS {
         path.push(act);
         let next = attempt(site, archive, act).map_err(|why| format!("{why}: {path:?}"))?;
         sequences += 1;
@@ -395,48 +402,48 @@ fn explore(depth: usize) -> Result<usize, String> {
 
 #[test]
 fn any_two_actions_of_an_operator_leave_one_cluster() {
-    assert_eq!(explore(2), Ok(3 * (ACTS.len() + ACTS.len().pow(2))));
+    assert_eq!(explore(2), Ok(3 * (ACTIONS.len() + ACTIONS.len().pow(2))));
 }
 
 #[test]
 #[ignore = "long: .ci/full long"]
 fn any_three_actions_of_an_operator_leave_one_cluster() {
-    assert_eq!(explore(3), Ok(3 * (ACTS.len() + ACTS.len().pow(2) + ACTS.len().pow(3))));
+    assert_eq!(explore(3), Ok(3 * (ACTIONS.len() + ACTIONS.len().pow(2) + ACTIONS.len().pow(3))));
 }
 
 #[test]
 fn every_mistake_of_the_arbiter_is_noticed() {
-    use Act::{Configure, Recover, Restore, RollBack, Switch, Wipe};
-    const OTHERS: Act = Switch(&[1, 2, LEARNER]);
-    const AROUND: Act = Switch(&[0, 2, LEARNER]);
-    const REPLICA: Act = Switch(&[LEARNER]);
+    use OperatorAction::{Configure, Recover, Restore, RollBack, Switch, Wipe};
+    const OTHERS: OperatorAction = Switch(&[1, 2, LEARNER]);
+    const AROUND: OperatorAction = Switch(&[0, 2, LEARNER]);
+    const REPLICA: OperatorAction = Switch(&[LEARNER]);
     let tie = [Wipe(VOTERS), Recover(&[LEARNER]), RollBack(Snapshot::Cold, &[0])];
 
-    for (mistake, settings, acts, says) in [
-        (Mistake::TieIgnored, WITH_PEERS, &tie[..], "two histories"),
+    for (bug, settings, acts, says) in [
+        (PlantedBug::TieIgnored, WITH_PEERS, &tie[..], "two histories"),
         (
-            Mistake::WinnerDoesNotWait,
+            PlantedBug::WinnerDoesNotWait,
             WITH_PEERS,
             &[AROUND, Configure(Settings::Alone, &[1]), Wipe(&[1]), AROUND],
             "before its rival has stopped",
         ),
-        (Mistake::YieldForgotten, GROWN, &[OTHERS, Restore(&[0]), OTHERS, Switch(&[0])], "revived"),
-        (Mistake::CallersIgnored, GROWN, &[Wipe(&[0])], "two histories"),
-        (Mistake::EmptinessIgnored, WITH_PEERS, &[Wipe(VOTERS), Switch(&[0])], "stands beside the data"),
+        (PlantedBug::YieldForgotten, GROWN, &[OTHERS, Restore(&[0]), OTHERS, Switch(&[0])], "revived"),
+        (PlantedBug::CallersIgnored, GROWN, &[Wipe(&[0])], "two histories"),
+        (PlantedBug::EmptinessIgnored, WITH_PEERS, &[Wipe(VOTERS), Switch(&[0])], "stands beside the data"),
         (
-            Mistake::AnyWitnessWins,
+            PlantedBug::AnyWitnessWins,
             WITH_PEERS,
             &[REPLICA, RollBack(Snapshot::Cold, VOTERS), REPLICA],
             "stopped a quorum",
         ),
         (
-            Mistake::AppliedIgnored,
+            PlantedBug::AppliedIgnored,
             WITH_PEERS,
             &[Switch(&[0]), RollBack(Snapshot::Live, &[1])],
             "forgotten acknowledgements",
         ),
         (
-            Mistake::LogsIgnored,
+            PlantedBug::LogsIgnored,
             WITH_PEERS,
             &[RollBack(Snapshot::Sequential, &[0, 1, 2, LEARNER])],
             "another history",
@@ -444,11 +451,11 @@ fn every_mistake_of_the_arbiter_is_noticed() {
     ] {
         let (site, archive) = set_up(settings);
         let run = || acts.iter().try_fold(site.clone(), |site, act| attempt(&site, &archive, *act)).map(drop);
-        assert_eq!(run(), Ok(()), "without {mistake:?}");
+        assert_eq!(run(), Ok(()), "without {bug:?}");
 
-        MADE.set(Some(mistake));
+        PLANTED.set(Some(bug));
         let found = run();
-        MADE.set(None);
-        assert!(found.as_ref().is_err_and(|why| why.contains(says)), "{mistake:?}: {found:?}");
+        PLANTED.set(None);
+        assert!(found.as_ref().is_err_and(|why| why.contains(says)), "{bug:?}: {found:?}");
     }
 }

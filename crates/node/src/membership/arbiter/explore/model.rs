@@ -1,5 +1,5 @@
-//! Four machines with real arbiters, and the least of directories and processes that these need. All running nodes
-//! reach each other.
+//! Four machines with real arbiters, and minimal models of their directories and processes. All running nodes reach
+//! each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,11 +12,13 @@ use bellwether_base::types::{ClusterId, Incarnation, LogId, MemberId, MemberName
 use bellwether_doctor::Conflict;
 
 use crate::membership::arbiter::{
-    Action, Arbiter, Contents, Found, Link, Newcomer, Overlap, Record, Report, Round, State,
+    Action, Arbiter, Contents, EmptyNode, Link, Overlap, ProbeResult, Record, Report, Round, State,
 };
 use crate::membership::boots::BootRecord;
-use crate::membership::bootstrap::decide::{Acquaintance, Answer, Begun, Me, NoAnswer, Step};
-use crate::membership::bootstrap::founding::FoundingSet;
+use crate::membership::bootstrap::decide::{
+    BootstrappedCluster, DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step,
+};
+use crate::membership::bootstrap::founding::InitialCluster;
 
 pub const NODES: usize = 4;
 const ROUND: Duration = Duration::from_millis(100);
@@ -43,7 +45,7 @@ pub enum Change {
 pub struct Directory {
     incarnation: u64,
     nonces: Vec<u64>,
-    recorded: Option<FoundingSet>,
+    recorded: Option<InitialCluster>,
     pub ids: Option<(ClusterId, MemberId)>,
     pub term: u64,
     pub log: Vec<(u64, Change)>,
@@ -201,7 +203,7 @@ impl Site {
     }
 
     /// Runs until nothing changes, even after all timeouts.
-    pub fn settle(&mut self) {
+    pub fn run_until_stable(&mut self) {
         let mut quiet_rounds = 0;
         for round in 0..MAX_ROUNDS {
             let before = self.outline();
@@ -309,7 +311,7 @@ impl Site {
         })
     }
 
-    /// The answer of `other` to a question of `node`.
+    /// The response of `other` to a hello from `node`.
     fn report_to(&self, node: usize, other: usize) -> Option<Report> {
         let (own, its) = (&self.machines[node].dir.log, &self.machines[other].dir.log);
         let overlap = match (its.starts_with(own), its.len() < own.len()) {
@@ -320,7 +322,7 @@ impl Site {
         Some(Report { overlap, ..self.report(other)? })
     }
 
-    /// Why `node` asks `other`, if it does.
+    /// The reasons for which `node` polls `other`, if it does.
     fn link(&self, node: usize, other: usize) -> Option<Link> {
         let member_at = |of: usize, at: usize| {
             self.machines[of].dir.members().iter().find(|member| member.node == at).map(|member| member.id)
@@ -417,19 +419,19 @@ impl Site {
         Ok(())
     }
 
-    fn answer(&self, node: usize) -> Result<Answer, NoAnswer> {
+    fn response(&self, node: usize) -> Result<PeerResponse, NoResponse> {
         let Machine { dir, process, .. } = &self.machines[node];
-        process.as_ref().ok_or(NoAnswer::Silent)?;
+        process.as_ref().ok_or(NoResponse::Silent)?;
         let known = |peer: usize| {
             let incarnation = incarnation(&self.machines[peer].dir);
-            self.machines[peer].process.as_ref().map(|_| Acquaintance {
+            self.machines[peer].process.as_ref().map(|_| DiscoveredPeer {
                 url: url(peer),
                 name: name(peer),
                 incarnation,
             })
         };
         let members = dir.members().iter().map(|member| (name(member.node), Incarnation::NONE)).collect();
-        Ok(Answer {
+        Ok(PeerResponse {
             name: name(node),
             incarnation: incarnation(dir),
             advertise: Some(url(node)),
@@ -437,7 +439,7 @@ impl Site {
             knows: self.peers(node).into_iter().filter_map(known).collect(),
             recorded: dir.recorded.clone(),
             refused: BTreeSet::new(),
-            begun: dir.ids.map(|(cluster, _)| Begun { cluster, members }),
+            bootstrapped: dir.ids.map(|(cluster, _)| BootstrappedCluster { cluster, members }),
         })
     }
 
@@ -447,11 +449,11 @@ impl Site {
             let link = self.link(node, other)?;
             let report = self.report(other);
             let kept = if report.is_none() { kept(other) } else { Vec::new() };
-            Some(Found { url: url(other), link, answer: self.answer(other), report, kept })
+            Some(ProbeResult { url: url(other), link, response: self.response(other), report, kept })
         });
-        let found: Vec<Found> = found.collect();
+        let found: Vec<ProbeResult> = found.collect();
         let Machine { dir, process, settings, .. } = &self.machines[node];
-        let me = Me {
+        let me = LocalState {
             name: name(node),
             incarnation: incarnation(dir),
             advertise: Some(url(node)),
@@ -464,15 +466,16 @@ impl Site {
         };
         // This node starts at once, so it may bootstrap before its old cluster has called.
         let uptime = self.now - process.as_ref().expect("it runs").started;
-        let is_called = |it: &&Found| it.link.is_in_settings || !uptime.is_zero() || dir.departure.is_some();
-        let found: Vec<Found> = found.iter().filter(is_called).cloned().collect();
-        let newcomer =
-            Newcomer { me, departure: dir.departure.clone(), kept: kept(node), is_exposed: false, uptime };
+        let is_called =
+            |it: &&ProbeResult| it.link.is_in_settings || !uptime.is_zero() || dir.departure.is_some();
+        let found: Vec<ProbeResult> = found.iter().filter(is_called).cloned().collect();
+        let empty_node =
+            EmptyNode { me, departure: dir.departure.clone(), kept: kept(node), is_exposed: false, uptime };
 
-        match Arbiter::on_search(&newcomer, &found) {
+        match Arbiter::on_search(&empty_node, &found) {
             Step::Wait(_) => {}
             Step::Record { set, .. } => self.machines[node].dir.recorded = Some(set),
-            Step::Begin => self.begin(node),
+            Step::Bootstrap => self.begin(node),
             Step::Join(cluster) => self.join(node, cluster),
             Step::Fail(_) => self.end(node),
         }
