@@ -32,6 +32,8 @@ const REFUSED_FORMAT: u32 = 2;
 /// The magic number, then the format, the length and the CRC32C of the message.
 const HEADER_BYTES: usize = 20;
 const MAGIC_BYTES: usize = 8;
+const LENGTH_OFFSET: usize = 12;
+const CHECKSUM_OFFSET: usize = 16;
 
 const LOG: &str = "log";
 const DATABASE: &str = "state.redb";
@@ -50,6 +52,7 @@ const ADDRESSES: FileKind<'_> = FileKind { path: "addresses", next: "addresses.n
 
 /// Whether this directory has the identity, the database or the log of a node.
 pub fn has_node(dir: &Path) -> bool {
+    // A log directory that is missing or unreadable counts as empty.
     let mut log = dir.join(LOG).read_dir().into_iter().flatten().flatten();
     dir.join(IDENTITY.path).exists()
         || dir.join(DATABASE).exists()
@@ -62,10 +65,10 @@ fn is_segment(name: &str) -> bool {
 
 /// The files that a node writes only after its identity. Without an identity, they are leftovers of an earlier node.
 pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let is_ours = |name: &String| {
-        [DATABASE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path].contains(&&name[..])
-    };
-    let mut found: Vec<String> = disk.list("")?.into_iter().filter(is_ours).collect();
+    let names = [DATABASE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path];
+    let mut found = disk.list("")?;
+    found.retain(|name| names.contains(&name.as_str()));
+
     if disk.list(LOG)?.iter().any(|name| is_segment(name)) {
         found.push(format!("{LOG}/"));
     }
@@ -74,8 +77,14 @@ pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
 
 /// Returns `None` if this directory never held a node.
 pub fn load_identity(disk: &dyn Disk) -> io::Result<Option<Identity>> {
-    let is_refused = |identity: &Identity| identity.format == REFUSED_FORMAT && !identity.refusal.is_empty();
-    load(disk, &IDENTITY, |identity: &Identity| if is_refused(identity) { FORMAT } else { identity.format })
+    load(disk, &IDENTITY, effective_format)
+}
+
+/// The format to compare with [`FORMAT`]. A recorded refusal raises the number only to stop older versions, so this
+/// version can still read such an identity.
+fn effective_format(identity: &Identity) -> u32 {
+    let is_refused = identity.format == REFUSED_FORMAT && !identity.refusal.is_empty();
+    if is_refused { FORMAT } else { identity.format }
 }
 
 /// The identity is durable when this function returns.
@@ -117,8 +126,9 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
         disk.remove(&format!("{LOG}/{name}"))?;
         disk.sync_dir(LOG)?;
     }
+
     for name in disk.list("")? {
-        if [DATABASE, "state.redb.new", "state.index", "state.index.new"].contains(&&name[..]) {
+        if [DATABASE, "state.redb.new", "state.index", "state.index.new"].contains(&name.as_str()) {
             disk.remove(&name)?;
         }
     }
@@ -127,19 +137,21 @@ pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
 
 /// The files of a member, without its identity.
 fn member_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let is_state = |name: &String| {
-        name.starts_with("state.")
-            || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&&name[..])
-    };
     let in_log = disk.list(LOG)?.into_iter().filter(|name| bellwether_wal::is_own_file(name));
     let in_log = in_log.map(|name| format!("{LOG}/{name}"));
-    Ok(disk.list("")?.into_iter().filter(is_state).chain(in_log).collect())
+    Ok(disk.list("")?.into_iter().filter(|name| is_state_file(name)).chain(in_log).collect())
+}
+
+fn is_state_file(name: &str) -> bool {
+    name.starts_with("state.") || ["AT_REST", "incidents", PEERS.path, ADDRESSES.path].contains(&name)
 }
 
 /// Deletes the files of a member, except its identity. The caller must have proof that they hold no data.
 pub fn forget_member(disk: &dyn Disk) -> io::Result<()> {
     forget_log_and_store(disk)?;
-    member_files(disk)?.iter().try_for_each(|file| disk.remove(file))?;
+    for file in member_files(disk)? {
+        disk.remove(&file)?;
+    }
     disk.sync_dir("")
 }
 
@@ -151,8 +163,16 @@ pub fn move_into(disk: &dyn Disk, subdir: &str, identity: &Identity) -> io::Resu
     // `Disk` creates directories only along with a new file.
     let placeholder = format!("{subdir}/{LOG}/new");
     disk.open(&placeholder, true).and_then(|_| disk.remove(&placeholder))?;
-    files.iter().try_for_each(|file| disk.rename(file, &format!("{subdir}/{file}")))?;
-    [&format!("{subdir}/{LOG}"), subdir, LOG, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
+
+    for file in &files {
+        disk.rename(file, &format!("{subdir}/{file}"))?;
+    }
+
+    // A rename changes two directories, so both the new and the old ones are synced.
+    let moved_log = format!("{subdir}/{LOG}");
+    for dir in [moved_log.as_str(), subdir, LOG, ""] {
+        disk.sync_dir(dir)?;
+    }
 
     let path = format!("{subdir}/{}", IDENTITY.path);
     let next = format!("{subdir}/{}", IDENTITY.next);
@@ -164,7 +184,8 @@ pub fn move_into(disk: &dyn Disk, subdir: &str, identity: &Identity) -> io::Resu
 #[allow(clippy::disallowed_methods, reason = "the name is needed before the node has a disk")]
 pub fn name_in(dir: &Path) -> Option<String> {
     let bytes = std::fs::read(dir.join(IDENTITY.path)).ok()?;
-    Some(Identity::decode(check(&IDENTITY, &bytes).ok()?).ok()?.name)
+    let body = check(&IDENTITY, &bytes).ok()?;
+    Some(Identity::decode(body).ok()?.name)
 }
 
 /// `format` returns the format of a message, which must not be newer than [`FORMAT`].
@@ -179,7 +200,9 @@ fn load<M: Message + Default>(
     };
     let mut bytes = vec![0; file.len()? as usize];
     file.read_at(0, &mut bytes)?;
-    let message = M::decode(check(kind, &bytes)?).map_err(|error| corruption_error(kind, &error.to_string()))?;
+
+    let body = check(kind, &bytes)?;
+    let message = M::decode(body).map_err(|error| corruption_error(kind, &error.to_string()))?;
     refuse_newer(kind, format(&message))?;
     Ok(Some(message))
 }
@@ -192,11 +215,14 @@ fn check<'a>(kind: &FileKind<'_>, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
     if header[..MAGIC_BYTES] != kind.magic {
         return Err(corruption_error(kind, "it does not begin with its magic number"));
     }
+
+    // The format is checked before the checksum, so that a file of a newer version is not reported as corrupt.
     refuse_newer(kind, read_u32(header, MAGIC_BYTES))?;
-    if read_u32(header, 12) as usize != body.len() {
+
+    if read_u32(header, LENGTH_OFFSET) as usize != body.len() {
         return Err(corruption_error(kind, "its length is not the one recorded"));
     }
-    if read_u32(header, 16) != checksum(&header[..16], body) {
+    if read_u32(header, CHECKSUM_OFFSET) != checksum(&header[..CHECKSUM_OFFSET], body) {
         return Err(corruption_error(kind, "its checksum does not match"));
     }
     Ok(body)
@@ -212,13 +238,15 @@ fn checksum(header: &[u8], body: &[u8]) -> u32 {
 
 fn store(disk: &dyn Disk, kind: &FileKind<'_>, message: &impl Message) -> io::Result<()> {
     let body = message.encode_to_vec();
+    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
+
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&kind.magic);
     bytes.extend_from_slice(&FORMAT.to_le_bytes());
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     bytes.extend_from_slice(&length.to_le_bytes());
     let crc = checksum(&bytes, &body);
     bytes.extend_from_slice(&crc.to_le_bytes());
+    debug_assert_eq!(bytes.len(), HEADER_BYTES, "the body starts where `check` expects it");
     bytes.extend_from_slice(&body);
 
     // An earlier crash may have left a longer file under this name.
@@ -226,6 +254,8 @@ fn store(disk: &dyn Disk, kind: &FileKind<'_>, message: &impl Message) -> io::Re
     let file = disk.open(kind.next, true)?;
     file.write_at(0, &bytes)?;
     file.sync()?;
+
+    // Only a synced file replaces the old one, so a crash leaves one of them complete.
     disk.rename(kind.next, kind.path)?;
     if is_planted(Bug::DirectoryNotSynced) {
         return Ok(());

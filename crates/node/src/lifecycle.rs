@@ -77,6 +77,7 @@ fn start_storage(
     let World { disk, workers, .. } = world;
     directory.tidy(disk.as_ref())?;
     let Directory { state, mut identity, log, table } = directory;
+
     if identity.begun().is_none() {
         identity.first_format = config.newest_format;
     }
@@ -118,6 +119,15 @@ fn with_advice(error: &io::Error, disk: &dyn Disk) -> String {
     }
 }
 
+/// Like [`with_advice`], but returns an error of the same kind.
+fn error_with_advice(error: &io::Error, disk: &dyn Disk) -> io::Error {
+    io::Error::new(error.kind(), with_advice(error, disk))
+}
+
+fn storage_failure(error: &io::Error, disk: &dyn Disk) -> Exit {
+    Exit::Failed(format!("this node stopped: {}", with_advice(error, disk)))
+}
+
 impl Node {
     /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
     /// has the data of a member.
@@ -137,23 +147,28 @@ impl Node {
         let fenced = Arc::new(FencedDisk::new(world.disk));
         world.disk = fenced.clone();
         let disk = world.disk.clone();
+
+        // Nothing is written until the directory has passed these checks.
         let directory = Directory::inspect(disk.as_ref(), &config.name, &world.workers).usable()?;
         takeover::check_present(&directory.identity, world.etcd.as_ref())?;
-        let opened = start_storage(directory, &config, &world, &metrics);
-        let (identity, log, store) =
-            opened.map_err(|error| io::Error::new(error.kind(), with_advice(&error, disk.as_ref())))?;
+        let (identity, log, store) = start_storage(directory, &config, &world, &metrics)
+            .map_err(|error| error_with_advice(&error, disk.as_ref()))?;
 
         let faults = match config.lab || !config.replication_delay.is_zero() {
             true => Faults::possible(config.replication_delay),
             false => Faults::default(),
         };
         let health = Arc::new(Health::new(identity.alarm.clone()));
+
+        // The hub for contenders has metrics of its own, so that they are not counted as client watches.
         let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
         let contenders = watch::Hub::new(store.clone(), Arc::default(), limits.for_contenders());
         let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
+
         let config = Arc::new(config);
         let local = Arc::new(LocalNode::new(config.clone(), &world, identity));
         let guard = Arc::new(Guard::new(local.clone(), log.clone(), store.clone(), health.clone())?);
+
         let shared = Shared {
             faults,
             watching,
@@ -201,23 +216,25 @@ impl Node {
     ) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
             let departed = departure::complete(&config, &world).await;
-            departed
-                .map_err(|error| io::Error::new(error.kind(), with_advice(&error, world.disk.as_ref())))?;
+            departed.map_err(|error| error_with_advice(&error, world.disk.as_ref()))?;
 
             let open = || {
-                let (config, of_node, metrics) = (config.clone(), world.clone(), metrics.clone());
-                world.workers.run_blocking(move || Self::open(config, of_node, metrics))
+                let config = config.clone();
+                let node_world = world.clone();
+                let metrics = metrics.clone();
+                world.workers.run_blocking(move || Self::open(config, node_world, metrics))
             };
             let error = match open().await? {
                 Ok(node) => return Ok(node),
                 Err(error) => error,
             };
+
             let Some(NeedsRepair(cause)) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
                 return Err(error);
             };
             let repaired = repair_table(&config, &world, cause).await;
-            repaired
-                .map_err(|error| io::Error::new(error.kind(), with_advice(&error, world.disk.as_ref())))?;
+            repaired.map_err(|error| error_with_advice(&error, world.disk.as_ref()))?;
+
             open().await?.inspect(|node| node.shared.vitals.note_repair())
         })
     }
@@ -233,6 +250,7 @@ impl Node {
             tasks.spawn(self.shared.requests.clone().run_audit_log());
             let Shared { config, world, store, directory, .. } = &*self.shared;
             tasks.spawn(scrub::run(store.clone(), world.workers.clone(), config.scrub_interval));
+
             let as_member = async {
                 match self.join_cluster(&mut tasks).await {
                     Ok(running) => self.watch(&running.consensus).await,
@@ -246,16 +264,19 @@ impl Node {
 
             let has_cluster = self.shared.local.identity.lock().begun().is_some();
             let abandoned_bootstrap = matches!(exit, Exit::StartAfresh) && !has_cluster;
+
             let exit = self.exit_for_storage().unwrap_or(exit);
             if let Exit::Failed(why) = &exit {
                 self.shared.health.fail(why.clone());
                 self.report_lab_fault(why).await;
             }
+
             tasks.0.shutdown().await;
             self.stop().await;
             if let Some(running) = self.shared.running.get() {
                 running.registration.withdraw_if_refused().await;
             }
+
             match exit {
                 // The log and the database hold no data. The next boot must not read them while this node's workers
                 // close them.
@@ -280,14 +301,19 @@ impl Node {
     /// terms, and each cause here makes those after it fail, too.
     fn exit_for_storage(&self) -> Option<Exit> {
         let Shared { directory, log, store, world, .. } = &*self.shared;
-        let failed = |error: io::Error| {
-            Exit::Failed(format!("this node stopped: {}", with_advice(&error, world.disk.as_ref())))
-        };
+
         // A write may fail because the directory is gone, before the next check has noticed that.
-        let loss = directory.check().cloned().map(Exit::Failed);
-        let damage =
-            || store.damage_found().filter(|_| !is_planted(Bug::DamageIgnored)).map(|_| Exit::StartAfresh);
-        loss.or_else(|| log.failure().map(failed)).or_else(damage).or_else(|| store.failure().map(failed))
+        if let Some(why) = directory.check() {
+            return Some(Exit::Failed(why.clone()));
+        }
+        if let Some(error) = log.failure() {
+            return Some(storage_failure(&error, world.disk.as_ref()));
+        }
+        // Corruption is not fatal, because the next boot checks and repairs the database.
+        if store.damage_found().is_some() && !is_planted(Bug::DamageIgnored) {
+            return Some(Exit::StartAfresh);
+        }
+        store.failure().map(|error| storage_failure(&error, world.disk.as_ref()))
     }
 
     /// Whether this node was the only voter, and its directory was taken away or overwritten while it ran. A
@@ -350,19 +376,23 @@ impl Node {
 
     async fn stop_consensus(&self) {
         let Some(running) = self.shared.running.get() else { return };
+
         // The directory check comes first, because nothing may be written into a directory that has just been replaced.
         let is_lost = self.shared.directory.check().is_some();
         running.consensus.shutdown().await;
         if is_lost || self.shared.store.damage_found().is_some() {
             return;
         }
+
         if let Err(error) = self.shared.store.checkpoint().await {
             tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");
         }
+
         let boots = self.shared.guard.boots.clone();
         if let Err(error) = self.shared.local.small_files.write(move || boots.save()).await {
             tracing::warn!(%error, "cannot record how far the other members have come");
         }
+
         let store = &self.shared.store;
         if self.shared.health.is_draining()
             && let Err(error) = self.shared.local.change_identity(|identity| {
@@ -373,6 +403,7 @@ impl Node {
         {
             tracing::warn!(%error, "cannot record the database's last log index");
         }
+
         // A draining node has already closed its port. A boot that never finished recovery may lack data that an
         // earlier boot has served.
         if self.shared.health.is_draining()
