@@ -49,6 +49,7 @@ pub fn diagnose(survey: &Survey, flags: &[String]) -> Report {
         (Reverse(finding.severity), !comes_first, finding.cause)
     });
 
+    // The findings are sorted, so the first one is the most severe.
     let worst = findings.first().filter(|finding| finding.severity > Severity::Note);
     let verdict = match worst {
         _ if refuses_writes(&cluster, &findings) => Verdict::Unavailable,
@@ -60,7 +61,9 @@ pub fn diagnose(survey: &Survey, flags: &[String]) -> Report {
         (None, Verdict::Healthy) => "The cluster is healthy.".to_owned(),
         (None, _) => "No member has reported.".to_owned(),
     };
-    let (summary, failures_tolerated) = (summary(&cluster), cluster.failures_tolerated());
+
+    let summary = summary(&cluster);
+    let failures_tolerated = cluster.failures_tolerated();
     Report { verdict, headline, summary, failures_tolerated, findings }
 }
 
@@ -90,12 +93,14 @@ fn summary(cluster: &Cluster<'_>) -> String {
     let Some(tolerated) = cluster.failures_tolerated() else {
         return "No member has reported facts about its cluster.".to_owned();
     };
+
     let working = format!("{} of {} voters work", cluster.working_voters(), cluster.voters());
     let survival = match tolerated {
         _ if !cluster.has_quorum() => format!("{working}, and the cluster has no quorum."),
         0 => format!("{working}, so the cluster survives no further failure."),
         more => format!("{working}, so the cluster survives {}.", words::count(more as u64, "more failure")),
     };
+
     let reads = cluster.slowest(|facts| facts.reads).map(|ms| format!("Reads take {}.", words::time(ms)));
     let backup = match cluster.backup_age_seconds() {
         Some(age) => format!("The last backup is {} old.", words::span(age)),

@@ -12,12 +12,15 @@ pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     if cluster.members.is_empty() || cluster.has_quorum() {
         return None;
     }
+
     let failed = cluster.members.iter().filter(|member| member.voter && !cluster.is_working(member));
     let nodes: Vec<String> = failed.map(|member| member.node_id.clone()).collect();
-    let (majority, voters) = (cluster.majority(), cluster.voters());
+    let majority = cluster.majority();
+    let voters = cluster.voters();
     let wiped = cluster.members.iter().filter(|member| member.voter && cluster.is_wiped(member));
     let wiped: Vec<String> = wiped.map(|member| member.node_id.clone()).collect();
     let recover = format!("{RECOVER}.");
+
     // A node whose connections all time out cannot tell whether the others are down, or it is cut off itself.
     let may_be_isolated =
         cluster.nodes.len() == 1 && !cluster.members.iter().any(|member| member.refuses_connections);
@@ -68,6 +71,7 @@ fn describe_silence(cluster: &Cluster<'_>, member: &Member) -> String {
     }
 }
 
+/// Members that answer nobody. A member in a crash loop is left to [`super::restarts::crashes`].
 pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |member: &Member| {
         let node = &member.node_id;
@@ -87,6 +91,7 @@ pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
             command,
         }
     };
+
     let is_restarting = |member: &Member| {
         cluster.views_of(member).any(|seen| seen.restarts > 0)
             && is_explained(findings, &member.node_id, &[Cause::Restarts])
@@ -165,9 +170,11 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
         advice: advice.to_owned(),
         command: cluster.command("member list"),
     };
+
     let outdated = cluster.survey.outdated.iter().map(|node| {
         finding(node, "It runs an older version, which reports no facts.".to_owned(), "Upgrade it.")
     });
+
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
@@ -182,6 +189,7 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
             "Check that clients can reach its URL, or name another with --endpoint.",
         )
     });
+
     let unprobed =
         cluster.nodes.iter().filter(|facts| cluster.survey.probed && facts.probe.is_none()).map(|facts| {
             finding(

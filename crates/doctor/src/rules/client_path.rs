@@ -16,7 +16,9 @@ const CLIENT_ERROR_SECONDS: usize = 6;
 
 pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (node, open, limit) = (&facts.node_id, facts.connections, facts.max_connections?);
+        let node = &facts.node_id;
+        let open = facts.connections;
+        let limit = facts.max_connections?;
         let holder = facts.most_connections.as_ref();
         let client = holder.and_then(|holder| holder.address.as_deref()).unwrap_or("one client");
         let (severity, title) = match super::grade(open as f64 / limit as f64, [WARNING_SHARE, 1.0])? {
@@ -88,6 +90,8 @@ pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
     let streaks =
         cluster.nodes.iter().filter_map(|facts| Some((*facts, Streak::find(facts, |second| second.failed)?)));
     let mut streaks: Vec<_> = streaks.collect();
+
+    // If some nodes fail most of their requests, report only those.
     let is_serious = streaks.iter().map(|(_, streak)| streak.is_most()).max()?;
     streaks.retain(|(_, streak)| streak.is_most() == is_serious);
 
@@ -128,7 +132,8 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
         return Vec::new();
     }
     let finding = |facts: &&Facts| {
-        let (node, streak) = (&facts.node_id, Streak::find(facts, |second| second.rejected)?);
+        let node = &facts.node_id;
+        let streak = Streak::find(facts, |second| second.rejected)?;
         Some(Finding {
             // One client with an old token must not make a busy cluster look degraded.
             severity: if streak.is_most() { Severity::Warning } else { Severity::Note },
@@ -156,7 +161,8 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
 pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let streak = Streak::find(facts, |second| second.client_errors)?;
-        let (node, last) = (&facts.node_id, facts.last_client_error.as_ref()?);
+        let node = &facts.node_id;
+        let last = facts.last_client_error.as_ref()?;
         if streak.seconds < SUSTAINED_SECONDS || streak.age_seconds < CLIENT_ERROR_SECONDS {
             return None;
         }

@@ -38,7 +38,8 @@ pub fn skew(cluster: &Cluster<'_>) -> Vec<Finding> {
     match clocks[..] {
         // Neither of two clocks has a majority.
         [(a, a_ms), (b, b_ms)] if a_ms.abs_diff(b_ms) >= MAX_SKEW_MS => {
-            let (a, b) = (&a.node_id, &b.node_id);
+            let a = &a.node_id;
+            let b = &b.node_id;
             let evidence = format!("That of {b} is {} ahead of that of {a}.", span(a_ms.abs_diff(b_ms)));
             vec![finding(
                 vec![a.clone(), b.clone()],
@@ -50,7 +51,8 @@ pub fn skew(cluster: &Cluster<'_>) -> Vec<Finding> {
             let (_, median) = clocks[clocks.len() / 2];
             let outliers = clocks.iter().filter(|(_, ms)| ms.abs_diff(median) >= MAX_SKEW_MS);
             let of_outlier = |(member, ms): &(&Member, i64)| {
-                let (node, side) = (&member.node_id, if *ms > median { "ahead of" } else { "behind" });
+                let node = &member.node_id;
+                let side = if *ms > median { "ahead of" } else { "behind" };
                 let evidence = format!("It is {} {side} the other members.", span(ms.abs_diff(median)));
                 finding(vec![node.clone()], format!("The clock of {node} is wrong."), evidence)
             };

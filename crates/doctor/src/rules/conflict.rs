@@ -30,10 +30,12 @@ pub fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
     conflicts.max_by_key(|conflict| conflict.answering())
 }
 
+/// Adds the conflict and the choices that end it, and removes the [`EFFECTS`] that earlier rules have reported.
 pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let Some(conflict) = reported(cluster) else {
         findings.extend(mixed_endpoints(cluster));
-        return findings.extend(cluster.nodes.iter().filter_map(|facts| restored_alone(cluster, facts)));
+        findings.extend(cluster.nodes.iter().filter_map(|facts| restored_alone(cluster, facts)));
+        return;
     };
 
     let is_involved = |node: &String| conflict.sides.iter().any(|side| side.has(node) && !side.is_silent);

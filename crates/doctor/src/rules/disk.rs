@@ -60,7 +60,8 @@ pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
 /// A disk that is fast most of the time, so that its median shows nothing.
 pub fn stalling(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (node, severity) = (&facts.node_id, grade_stalls(facts.fsync_stalls)?);
+        let node = &facts.node_id;
+        let severity = grade_stalls(facts.fsync_stalls)?;
         let verb = if severity == Severity::Note { "has stalled in the last minutes" } else { "stalls" };
         (!is_explained(findings, node, &[Cause::HungDisk, Cause::SlowDisk])).then_some(Finding {
             severity,
@@ -108,19 +109,24 @@ pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
 
 pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (node, stored) = (&facts.node_id, facts.store_bytes);
+        let node = &facts.node_id;
+        let stored = facts.store_bytes;
         let wanted = facts.min_free_bytes.saturating_add(MIN_ROOM_BYTES.max(stored / 2));
         let is_near = |quota: &u64| facts.lacks_room || stored as f64 >= *quota as f64 * QUOTA_SHARE;
+
+        // A full disk is reported first. If neither the disk nor the quota is nearly full, `?` ends the rule.
         let (evidence, advice) = match facts.free_disk_bytes.filter(|free| *free < wanted) {
             Some(free) => {
-                let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
+                let free = words::size(free);
+                let reserve = words::size(facts.min_free_bytes);
                 (
                     format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}."),
                     "Enlarge the disk",
                 )
             }
             None => {
-                let (stored, quota) = (words::size(stored), words::size(facts.quota_bytes.filter(is_near)?));
+                let stored = words::size(stored);
+                let quota = words::size(facts.quota_bytes.filter(is_near)?);
                 (
                     format!("It stores {stored}, and BELLWETHER_QUOTA_BACKEND_BYTES is {quota}."),
                     "Raise the quota",
@@ -131,9 +137,10 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
             true => (Severity::Serious, format!("{node} has no room for more data.")),
             false => (Severity::Warning, format!("{node} is running out of space.")),
         };
+
         let history = (facts.old_versions > 0).then(|| {
-            let (keys, versions) =
-                (words::count(facts.keys, "key"), words::count(facts.old_versions, "old version"));
+            let keys = words::count(facts.keys, "key");
+            let versions = words::count(facts.old_versions, "old version");
             format!("It has {keys}, and a history of {versions}.")
         });
         let is_set = |name: &&str| facts.settings.get(*name).is_some_and(|value| value != "unset");
@@ -159,7 +166,8 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
 
 pub fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (node, [few, none]) = (&facts.node_id, FREE_INODES);
+        let node = &facts.node_id;
+        let [few, none] = FREE_INODES;
         let free = facts.free_inodes.filter(|free| *free < few)?;
         Some(Finding {
             severity: if free < none { Severity::Serious } else { Severity::Warning },
@@ -180,7 +188,8 @@ pub fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
 
 pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (node, error) = (&facts.node_id, facts.audit_error.as_ref()?);
+        let node = &facts.node_id;
+        let error = facts.audit_error.as_ref()?;
         let lost = match facts.audit_records_lost {
             0 => "Records wait in memory, and are dropped when that is full.".to_owned(),
             lost => format!("It has dropped {} since its start.", words::count(lost, "record")),

@@ -21,7 +21,8 @@ pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
         let (severity, worst) =
             due.max_by_key(|(severity, it)| (*severity, Reverse(it.expires_in_seconds)))?;
         let Certificate { file, expires_in_seconds: left, .. } = worst;
-        let (node, span) = (&facts.node_id, words::span(left.unsigned_abs()));
+        let node = &facts.node_id;
+        let span = words::span(left.unsigned_abs());
         let (state, when) = match *left < 0 {
             true => ("has expired", format!("expired {span} ago")),
             false => ("expires soon", format!("expires in {span}")),

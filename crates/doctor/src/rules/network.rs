@@ -45,6 +45,8 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         .retain(|link @ [a, b]| (cluster.cannot_reach(a, b) || cluster.cannot_reach(b, a)) && !link.iter().any(is_known));
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
+
+    // Blame one member per round and remove its links, until every cut link belongs to a finding.
     let mut cuts = Vec::new();
     while !links.is_empty() {
         let others_of = |member: &Member| -> Vec<&Member> {
@@ -79,7 +81,8 @@ fn matching_ends(member: &Member, others: &[&Member], has_it: impl Fn(&Member) -
 
 /// `others` are the members that `member` cannot talk to, at least one.
 fn explain_cut(cluster: &Cluster<'_>, member: &Member, others: &[&Member], severity: Severity) -> Finding {
-    let (node, other) = (&member.node_id, others[0]);
+    let node = &member.node_id;
+    let other = others[0];
     let names = words::list(&others.iter().map(|other| other.node_id.clone()).collect::<Vec<_>>());
     let views = others.iter().flat_map(|other| [cluster.link(other, member), cluster.link(member, other)]);
     let views: Vec<&Member> = views.flatten().collect();
@@ -170,6 +173,7 @@ pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
     if findings.iter().any(|finding| matches!(finding.cause, Cause::PacketLoss | Cause::LargePackets)) {
         return None;
     }
+
     let followers = cluster.members.iter().filter(|member| !leader.is(member));
     let links = followers.filter(|member| !member.silent && !cluster.is_stuck(member));
     let links = links.map(|member| (member, link_ms(cluster, leader, member)));
@@ -178,14 +182,16 @@ pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
     slow.retain(|(_, ms)| grade(*ms, LINK_MS) == Some(severity));
 
     let describe = |(member, _): &(&Member, f64)| {
-        let (node, ping) = (&member.node_id, words::time(member.round_trip_ms.unwrap_or(0.0)));
+        let node = &member.node_id;
+        let ping = words::time(member.round_trip_ms.unwrap_or(0.0));
         Some(match measured(member.replication).map(words::time) {
             Some(replication) => format!("Replication to {node} takes {replication}, and a ping {ping}."),
             None => format!("A ping to {node} takes {ping}."),
         })
     };
     let followers: Vec<String> = slow.iter().map(|(member, _)| member.node_id.clone()).collect();
-    let (from, to) = (&leader.node_id, words::list(&followers));
+    let from = &leader.node_id;
+    let to = words::list(&followers);
     // If all of several links are slow, their common end is the suspect.
     let is_at_leader = slow.len() > 1 && slow.len() + 1 == cluster.members.len();
     Some(Finding {

@@ -46,7 +46,8 @@ pub fn is_starved_now(facts: &Facts) -> bool {
 pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let severity = starvation(facts)?;
-        let (node, nodes) = (&facts.node_id, vec![facts.node_id.clone()]);
+        let node = &facts.node_id;
+        let nodes = vec![facts.node_id.clone()];
 
         let throttled = throttling(facts).and(facts.cpu_limit_cores).map(|cores| {
             let share = facts.cpu_throttled_share * 100.0;
@@ -55,7 +56,8 @@ pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
         let pauses = facts.pauses.filter(|_| grade_stalls(facts.pauses).is_some());
         let pauses = pauses.map(|pauses| format!("It did not run {}.", describe_stalls(pauses)));
         let waits = grade(delay_ms(facts), DELAY_MS).map(|_| {
-            let (core, serving) = (words::time(facts.core_delay_ms), words::time(facts.serving_delay_ms));
+            let core = words::time(facts.core_delay_ms);
+            let serving = words::time(facts.serving_delay_ms);
             format!("Consensus waits {core} for its thread, and requests wait {serving} for theirs.")
         });
 

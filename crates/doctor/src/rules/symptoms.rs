@@ -46,14 +46,19 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     if findings.iter().any(|finding| matches!(finding.cause, Cause::NoQuorum | Cause::Alarm)) {
         return;
     }
+
+    // Evaluated before any symptom is added, so that one symptom never counts as the cause of another.
     let has_cause = findings.iter().any(|finding| match finding.severity {
         Severity::Serious => true,
         Severity::Warning => DELAY_CAUSES.contains(&finding.cause),
         Severity::Note => false,
     });
+
     // One finding about failed requests is enough. If the cause is known, naming nodes would blame its victims.
     let mut by_node = client_path::failing_nodes(cluster, UNKNOWN_CAUSE);
-    by_node.iter_mut().filter(|_| has_cause).for_each(|finding| finding.nodes.clear());
+    if has_cause && let Some(finding) = &mut by_node {
+        finding.nodes.clear();
+    }
     let failures =
         [requests_fail(cluster), by_node].into_iter().flatten().max_by_key(|finding| finding.severity);
     let symptoms = [writes_fail(cluster), reads_fail(cluster, findings), failures, slow(cluster)];
@@ -80,7 +85,8 @@ fn finding(
         Severity::Note => IS_OVER,
         _ => UNKNOWN_CAUSE,
     };
-    let (title, advice) = (title.to_owned(), advice.to_owned());
+    let title = title.to_owned();
+    let advice = advice.to_owned();
     Finding { severity, cause, nodes: Vec::new(), title, evidence, advice, command: cluster.command("top") }
 }
 
@@ -173,7 +179,8 @@ fn requests_fail(cluster: &Cluster<'_>) -> Option<Finding> {
 
 fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
     let limit_ms = SLOW_MS + ROUND_TRIPS * cluster.max_rtt_ms();
-    let (writes, reads) = (cluster.slowest(|facts| facts.writes), cluster.slowest(|facts| facts.reads));
+    let writes = cluster.slowest(|facts| facts.writes);
+    let reads = cluster.slowest(|facts| facts.reads);
     let probed = cluster.probed_commit().filter(|attempt| attempt.error.is_none() && attempt.ms >= limit_ms);
     // Versions without `failures` report only their timeouts.
     let timeouts = cluster.timeouts().filter(|_| cluster.nodes.iter().all(|facts| facts.failures.is_none()));
@@ -193,7 +200,8 @@ fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
     let reads = reads.map(|ms| format!("Reads take {}.", words::time(ms)));
     let probed = probed.map(|attempt| format!("A test commit took {}.", words::time(attempt.ms)));
     let outliers = outliers.map(|Episodes { count, worst_ms, ago_seconds, .. }| {
-        let (worst, ago) = (words::time(worst_ms), words::span(ago_seconds));
+        let worst = words::time(worst_ms);
+        let ago = words::span(ago_seconds);
         format!("{count} requests in five minutes took between 1 s and {worst}, most recently {ago} ago.")
     });
     let evidence = words::sentences([cluster.describe_symptoms(), reads, probed, outliers]);
