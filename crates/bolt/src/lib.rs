@@ -140,9 +140,9 @@ mod tests {
             prop_assert_eq!(read(&written(&large, &Map::new()), "key").expect("reads"), large);
         }
 
-        /// Reading a damaged file gives an error or other items, but never panics and always ends.
+        /// Reading a corrupt file gives an error or other items, but never panics and always ends.
         #[test]
-        fn damage_is_survived(at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
+        fn corruption_causes_no_panic(at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<prop::sample::Index>()) {
             let mut file = written(&items(300, 50), &items(2, 10));
             let place = at.index(file.len());
             file[place] ^= byte;

@@ -45,7 +45,7 @@ type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
 /// Handles an item: its flags, its key and its value.
 type EachOfAny<'a> = &'a mut dyn FnMut(u32, &[u8], &[u8]) -> io::Result<()>;
 
-/// A file of bbolt. Reading a damaged file always ends, and takes no more memory than a page.
+/// A file of bbolt. Reading a corrupt file always ends, and takes no more memory than a page.
 pub struct Reader<R> {
     file: R,
     page_bytes: usize,
@@ -60,11 +60,11 @@ struct Meta {
     transaction: u64,
 }
 
-fn number(bytes: &[u8], at: usize) -> u64 {
-    u64::from(half(bytes, at)) | u64::from(half(bytes, at + 4)) << 32
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
 }
 
-fn half(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     let mut number = [0; 4];
     number.copy_from_slice(&bytes[at..at + 4]);
     u32::from_le_bytes(number)
@@ -72,15 +72,15 @@ fn half(bytes: &[u8], at: usize) -> u32 {
 
 fn meta(page: &[u8]) -> Option<Meta> {
     let meta = page.get(HEADER_BYTES..HEADER_BYTES + META_BYTES)?;
-    let summed = checksum(&meta[..META_BYTES - 8]) == number(meta, META_BYTES - 8);
-    let known = half(meta, 0) == MAGIC && half(meta, 4) == VERSION;
-    let page_bytes = half(meta, 8) as usize;
-    let sound = known && summed && PAGE_SIZES.contains(&page_bytes);
-    sound.then(|| Meta {
+    let summed = checksum(&meta[..META_BYTES - 8]) == u64_at(meta, META_BYTES - 8);
+    let known = u32_at(meta, 0) == MAGIC && u32_at(meta, 4) == VERSION;
+    let page_bytes = u32_at(meta, 8) as usize;
+    let is_valid = known && summed && PAGE_SIZES.contains(&page_bytes);
+    is_valid.then(|| Meta {
         page_bytes,
-        root: number(meta, 16),
-        pages: number(meta, 40),
-        transaction: number(meta, 48),
+        root: u64_at(meta, 16),
+        pages: u64_at(meta, 40),
+        transaction: u64_at(meta, 48),
     })
 }
 
@@ -96,7 +96,7 @@ impl Page {
         if bytes.len() < HEADER_BYTES {
             return Err(invalid("a page is cut off"));
         }
-        let both = half(&bytes, 8);
+        let both = u32_at(&bytes, 8);
         let (flags, count) = (both as u16, (both >> 16) as usize);
         if HEADER_BYTES + count * ELEMENT_BYTES > bytes.len() {
             return Err(invalid("a page has more items than room"));
@@ -104,7 +104,7 @@ impl Page {
         Ok(Self { flags, count, bytes })
     }
 
-    /// The bytes at this distance from an item's element.
+    /// The bytes at this offset from an item's element.
     fn data(&self, element: usize, position: u32, len: usize) -> io::Result<&[u8]> {
         let start = element.checked_add(position as usize);
         let end = start.and_then(|start| start.checked_add(len));
@@ -149,8 +149,8 @@ impl<R: ReadAt> Reader<R> {
         }
         let mut bytes = vec![0; self.page_bytes];
         self.file.read_at(at(id), &mut bytes)?;
-        let overflow = u64::from(half(&bytes, 12));
-        if number(&bytes, 0) != id || overflow >= self.pages - id {
+        let overflow = u64::from(u32_at(&bytes, 12));
+        if u64_at(&bytes, 0) != id || overflow >= self.pages - id {
             return Err(invalid(format!("page {id} is damaged")));
         }
         if overflow > 0 {
@@ -174,7 +174,7 @@ impl<R: ReadAt> Reader<R> {
         if value.len() < BUCKET_BYTES {
             return Err(invalid(format!("the bucket {bucket} is damaged")));
         }
-        let page = match number(&value, 0) {
+        let page = match u64_at(&value, 0) {
             0 => Page::parse(value[BUCKET_BYTES..].to_vec())?,
             root => self.page(root)?,
         };
@@ -190,7 +190,7 @@ impl<R: ReadAt> Reader<R> {
         let elements = (0..page.count).map(|item| HEADER_BYTES + item * ELEMENT_BYTES);
         match page.flags {
             LEAF => elements.into_iter().try_for_each(|element| {
-                let word = |at: usize| half(&page.bytes, element + at);
+                let word = |at: usize| u32_at(&page.bytes, element + at);
                 let (key_len, value_len) = (word(8) as usize, word(12) as usize);
                 let both = page.data(element, word(4), key_len + value_len)?;
                 let (key, value) = both.split_at(key_len);
@@ -198,7 +198,7 @@ impl<R: ReadAt> Reader<R> {
             }),
             BRANCH if height > 0 => elements.into_iter().try_for_each(|element| {
                 *budget = budget.checked_sub(1).ok_or_else(|| invalid("pages are in a tree twice"))?;
-                let child = self.page(number(&page.bytes, element + 8))?;
+                let child = self.page(u64_at(&page.bytes, element + 8))?;
                 self.walk(&child, height - 1, budget, each)
             }),
             _ => Err(invalid("a page of a tree is damaged")),

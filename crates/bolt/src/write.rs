@@ -30,7 +30,7 @@ pub struct SmallBucket {
 }
 
 /// A page that has been measured: the facts that a branch needs, and the number of items.
-struct Planned {
+struct PlannedPage {
     first_key: Vec<u8>,
     page: u64,
     items: usize,
@@ -40,7 +40,7 @@ struct Planned {
 struct Plan {
     /// Only the last page may have fewer items.
     least: usize,
-    pages: Vec<Planned>,
+    pages: Vec<PlannedPage>,
     items: usize,
     bytes: usize,
 }
@@ -63,7 +63,7 @@ impl Plan {
             self.close(next);
         }
         if self.items == 0 {
-            self.pages.push(Planned { first_key: key.to_vec(), page: *next, items: 0 });
+            self.pages.push(PlannedPage { first_key: key.to_vec(), page: *next, items: 0 });
         }
         (self.items, self.bytes) = (self.items + 1, self.bytes + bytes);
     }
@@ -76,7 +76,7 @@ impl Plan {
         (self.items, self.bytes) = (0, 0);
     }
 
-    fn end(mut self, next: &mut u64) -> Vec<Planned> {
+    fn end(mut self, next: &mut u64) -> Vec<PlannedPage> {
         if self.items > 0 {
             self.close(next);
         }
@@ -151,7 +151,7 @@ fn header(id: u64, flags: u16, count: usize, overflow: u64) -> Vec<u8> {
 
 /// The pages that the items of a large bucket need.
 pub struct Leaves {
-    leaves: Vec<Planned>,
+    leaves: Vec<PlannedPage>,
     /// The number of the first page after them.
     end: u64,
 }
@@ -169,7 +169,7 @@ impl Leaves {
     /// Adds the pages of later items.
     pub fn then(mut self, later: Leaves) -> Self {
         let moved = self.end - FIRST_PAGES;
-        self.leaves.extend(later.leaves.into_iter().map(|leaf| Planned { page: leaf.page + moved, ..leaf }));
+        self.leaves.extend(later.leaves.into_iter().map(|leaf| PlannedPage { page: leaf.page + moved, ..leaf }));
         Self { end: later.end + moved, ..self }
     }
 }
@@ -178,7 +178,7 @@ impl Leaves {
 /// first to measure them, because the file begins with the positions of everything.
 pub struct Writer<I> {
     items: I,
-    leaves: std::vec::IntoIter<Planned>,
+    leaves: std::vec::IntoIter<PlannedPage>,
     /// The parts of the file before and after the leaves of the large bucket.
     head: Vec<u8>,
     tail: Option<Vec<u8>>,
@@ -252,7 +252,7 @@ impl<I: Items> Writer<I> {
 
 /// Appends the branches above these leaves, or an empty leaf if there are none. Returns the number of the
 /// root page.
-fn tree(leaves: &[Planned], next: &mut u64, out: &mut Vec<u8>) -> u64 {
+fn tree(leaves: &[PlannedPage], next: &mut u64, out: &mut Vec<u8>) -> u64 {
     if leaves.is_empty() {
         Page::new(*next, LEAF).finish(out);
         *next += 1;

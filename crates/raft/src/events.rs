@@ -1,8 +1,8 @@
-//! The latest events of a node, for people who watch it: the lines of its story, its requests for votes, and
-//! the answers to them.
+//! The latest events of a node, for people who watch it: the lines of its event log, its requests for votes, and the
+//! responses to them.
 //!
 //! A reader remembers how many events it has seen, and asks for the later ones ([`Events::after`]). Only the
-//! last [`KEPT`] events are kept, so they cost almost nothing.
+//! last [`MAX_EVENTS`] events are kept, so they cost almost nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use bellwether_base::env::Clock;
 use bellwether_base::types::{MemberId, Term};
 
 /// An election among three nodes makes about ten events, and a reader asks several times per second.
-const KEPT: usize = 100;
+const MAX_EVENTS: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
@@ -24,7 +24,7 @@ pub struct Event {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// A line of the node's log that tells its story.
+    /// A line of the node's event log.
     Line(String),
     /// Such a line about an election.
     Election(ElectionLine),
@@ -64,7 +64,7 @@ pub struct VoteRequest {
     pub to: MemberId,
 }
 
-/// The answer of that member.
+/// The response of that member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteAnswer {
     pub request: VoteRequest,
@@ -94,7 +94,7 @@ impl Events {
         let time_ms = self.clock.now_ms();
         let mut recent = self.recent.lock();
         recent.count += 1;
-        recent.events.truncate(KEPT - 1);
+        recent.events.truncate(MAX_EVENTS - 1);
         recent.events.push_front(Event { time_ms, kind });
     }
 
@@ -118,12 +118,12 @@ mod tests {
             let line = |event: Event| if let EventKind::Line(line) = event.kind { Some(line) } else { None };
             events.into_iter().filter_map(line).collect()
         };
-        for n in 0..KEPT + 2 {
+        for n in 0..MAX_EVENTS + 2 {
             events.note(EventKind::Line(n.to_string()));
         }
         let (first, seen) = events.after(0);
         let first = lines(first);
-        assert_eq!((first.len(), first[0].as_str(), seen), (KEPT, "2", KEPT as u64 + 2));
+        assert_eq!((first.len(), first[0].as_str(), seen), (MAX_EVENTS, "2", MAX_EVENTS as u64 + 2));
         assert_eq!(events.after(seen).0, []);
         events.note(EventKind::Line("new".to_owned()));
         assert_eq!(lines(events.after(seen).0), ["new"]);

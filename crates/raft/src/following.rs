@@ -17,8 +17,8 @@ use super::types::{RaftVote, to_raft_id};
 
 /// The time between two checks for a new leader. An election takes at least ten times as long.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// A leader transfer takes some milliseconds, and this on a busy machine.
-const HANDOVER: Duration = Duration::from_secs(1);
+/// A leader transfer usually takes a few milliseconds, but may take this long on a busy machine.
+const TRANSFER_DURATION: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// The last entry that this node has applied.
@@ -31,24 +31,25 @@ impl Consensus {
         self.inner.announced_commit.load(Ordering::Relaxed)
     }
 
-    /// Whether the leader of this term or a later one has chosen its successor, so that the next election was no accident.
+    /// Whether the leader of this term or a later one has begun a leader transfer, so that the next election was
+    /// intentional.
     pub fn was_handed_over(&self, term: Term) -> bool {
-        self.inner.handed_over.lock().is_some_and(|(handed_over, _)| handed_over >= term)
+        self.inner.transfer_started.lock().is_some_and(|(transfer_started, _)| transfer_started >= term)
     }
 
-    /// Whether a leader has chosen its successor a moment ago, so that there will be a leader again very soon.
+    /// Whether a leader has begun a leader transfer a moment ago, so that there will be a leader again very soon.
     pub fn is_handing_over(&self) -> bool {
-        let since = self.inner.handed_over.lock().map(|(_, at)| at.elapsed());
-        since.is_some_and(|since| since < self.timing().allow(HANDOVER, 4))
+        let since = self.inner.transfer_started.lock().map(|(_, at)| at.elapsed());
+        since.is_some_and(|since| since < self.timing().allow(TRANSFER_DURATION, 4))
     }
 
-    /// Notes that the leader is stopping. It chooses its successor before it exits.
+    /// Notes that the leader is stopping. It transfers leadership before it exits.
     pub fn expect_handover(&self) {
-        self.note_handover(self.term());
+        self.note_transfer_started(self.term());
     }
 
-    pub(crate) fn note_handover(&self, term: Term) {
-        *self.inner.handed_over.lock() = Some((term, tokio::time::Instant::now()));
+    pub(crate) fn note_transfer_started(&self, term: Term) {
+        *self.inner.transfer_started.lock() = Some((term, tokio::time::Instant::now()));
     }
 
     /// Returns when this node has applied the entry `at`. `leader` has confirmed that the entry is committed,

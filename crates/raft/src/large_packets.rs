@@ -1,10 +1,10 @@
 //! Detects that this node's large packets are lost while its small ones arrive: an MTU black hole.
 //!
-//! Such a leader keeps its followers, because heartbeats are small, but commits nothing after the first large
-//! entry. Slow disks and a thin link look the same at first. So a leader whose commits have stopped sends each
-//! voter a large ping and a small one. If no majority gets the large one, the leader falls silent. It cannot
-//! hand over in the usual way, because no follower has its whole log. Afterwards the node declines the
-//! leadership until its large pings arrive again.
+//! Such a leader keeps its followers, because heartbeats are small, but commits nothing after the first large entry.
+//! Slow disks and a slow link look the same at first. So a leader whose commits have stopped sends each voter a
+//! large ping and a small one. If no majority gets the large one, the leader falls silent. It cannot transfer
+//! leadership in the usual way, because no follower has its whole log. Afterwards the node declines the leadership
+//! until its large pings arrive again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use super::Consensus;
 use super::election::Condition;
 use super::network::pool::{Lane, Peer};
 
-/// The time between two looks at the commit index.
-const LOOK: Duration = Duration::from_millis(250);
+/// The interval between checks of the commit index.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Larger than a jumbo frame, so that the ping fills a packet of any network.
 const LARGE_PING_BYTES: usize = 10_000;
 /// A fifth of the large ping, which still fills a packet of an ordinary network.
@@ -31,7 +31,7 @@ const LARGE_PING_TIMEOUT: Duration = Duration::from_secs(1);
 pub const LARGE_PACKETS_LOST: &str = "large packets of this node do not reach the other members, although small ones do, so it does not lead. Check the MTU of its network, and that firewalls pass ICMP";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Arrives {
+enum Delivery {
     Everything,
     OnlySmall,
     Nothing,
@@ -41,7 +41,7 @@ impl Consensus {
     /// Runs until the node stops.
     pub async fn watch_large_packets(self) {
         let (mut committed, mut progress_at) = (None, Instant::now());
-        let mut ticks = self.ticks(LOOK);
+        let mut ticks = self.ticks(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             let view = self.view();
@@ -55,9 +55,9 @@ impl Consensus {
 
             let others = view.voters().filter(|voter| voter.id != self.me());
             let arrives = join_all(others.filter_map(|voter| self.peer(voter.id)).map(probe)).await;
-            let reached = 1 + arrives.iter().filter(|arrives| **arrives == Arrives::Everything).count();
+            let reached = 1 + arrives.iter().filter(|arrives| **arrives == Delivery::Everything).count();
             let lacks_majority = reached * 2 <= view.voters().count();
-            let is_proven = arrives.contains(&Arrives::OnlySmall) && self.view().committed == committed;
+            let is_proven = arrives.contains(&Delivery::OnlySmall) && self.view().committed == committed;
             let is_lost = lacks_majority && (was_lost || is_proven);
 
             self.set_condition(Condition::LosesLargePackets, is_lost);
@@ -73,16 +73,16 @@ impl Consensus {
 
 /// The large ping takes the lane for forwarded writes, which a leader does not use. A lost packet blocks its
 /// connection for good, so it must not be the one for heartbeats.
-async fn probe(peer: Arc<Peer>) -> Arrives {
+async fn probe(peer: Arc<Peer>) -> Delivery {
     if ping(&peer, Lane::Forward, LARGE_PING_BYTES).await {
-        Arrives::Everything
+        Delivery::Everything
     } else if !ping(&peer, Lane::Control, 0).await {
-        Arrives::Nothing
+        Delivery::Nothing
     } else if ping(&peer, Lane::Forward, LARGE_PING_BYTES).await {
         // The link was down for a moment, or the connection was an old one.
-        Arrives::Everything
+        Delivery::Everything
     } else {
-        Arrives::OnlySmall
+        Delivery::OnlySmall
     }
 }
 
@@ -104,15 +104,15 @@ impl Peer {
             return false;
         }
 
-        let patience = self.timing().allow(LARGE_PING_TIMEOUT, 4);
-        let large = tokio::time::timeout(patience, connection.send_ping(padded(LARGE_PING_BYTES)));
-        let (large, is_thin) = tokio::join!(large, self.is_link_thin(patience));
-        large.is_err() && !is_thin && ping(self, Lane::Control, 0).await
+        let timeout = self.timing().allow(LARGE_PING_TIMEOUT, 4);
+        let large = tokio::time::timeout(timeout, connection.send_ping(padded(LARGE_PING_BYTES)));
+        let (large, is_slow) = tokio::join!(large, self.is_link_slow(timeout));
+        large.is_err() && !is_slow && ping(self, Lane::Control, 0).await
     }
 
     /// Whether the link delivers full packets, but too few of them in this time, as under a rate limit. An MTU hole
     /// delivers none of the medium pings, or all of them if it swallows only jumbo frames.
-    async fn is_link_thin(&self, time: Duration) -> bool {
+    async fn is_link_slow(&self, time: Duration) -> bool {
         let mut delivered = 0;
         let sending = async {
             let connection = self.open(self.url()).await.ok()?;

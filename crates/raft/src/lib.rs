@@ -1,9 +1,9 @@
 //! Replication and leadership. This crate wraps openraft, the *engine*, and no other crate depends on it.
 //!
 //! Raft keeps the same log on every member. One member, the leader, appends entries and sends them to the others. An
-//! entry is *committed* once its leader has it on the disks of a majority, or commits a later one. Only then do the members apply it to their stores. Any two
-//! majorities share a member, and a member votes only for a candidate whose log is at least as new as its own. So every
-//! later leader has every committed entry.
+//! entry is *committed* once its leader has it on the disks of a majority, or commits a later one. Only then do the
+//! members apply it to their stores. Any two majorities share a member, and a member votes only for a candidate whose
+//! log is at least as new as its own. So every later leader has every committed entry.
 //!
 //! For example, node-1 leads three nodes and appends entry 8. Node-2 acknowledges it, node-3 is cut off, and the client
 //! gets its reply. If node-1 now dies, node-3 cannot win, because node-2 refuses a log that ends at entry 7.
@@ -70,7 +70,7 @@ use self::log_ends::LogEnds;
 use self::log_store::LogStore;
 use self::network::addresses::Addresses;
 use self::network::client::NetworkFactory;
-use self::network::disk_progress::{BROKEN_AFTER, DiskProgress};
+use self::network::disk_progress::{DISK_STALL_TIMEOUT, DiskProgress};
 use self::network::faults::Faults;
 use self::network::pool::{Peer, PeerPool, PeerRefusal};
 use self::network::progress::{ProgressSlot, SnapshotProgress};
@@ -134,24 +134,24 @@ struct Inner {
     clock: Arc<dyn Clock>,
     /// The highest commit index in any leader's heartbeat.
     announced_commit: AtomicU64,
-    /// The last term whose leader has chosen its successor, and when this node heard of it.
-    handed_over: Mutex<Option<(Term, Instant)>>,
+    /// The last term whose leader has begun a leader transfer, and when this node heard of it.
+    transfer_started: Mutex<Option<(Term, Instant)>>,
     /// The members, with this one, that were the first to confirm its leadership for a read.
     last_confirmers: Mutex<BTreeSet<u64>>,
 }
 
-/// The founding membership, in the form in which the log and the state machine store it.
-pub fn founding_membership(founders: &BTreeMap<MemberId, Member>) -> io::Result<Bytes> {
-    let voters: BTreeSet<u64> = founders.keys().map(|id| id.0).collect();
-    let nodes: BTreeMap<u64, Member> = founders.iter().map(|(id, member)| (id.0, member.clone())).collect();
+/// The initial membership, in the form in which the log and the state machine store it.
+pub fn founding_membership(initial_members: &BTreeMap<MemberId, Member>) -> io::Result<Bytes> {
+    let voters: BTreeSet<u64> = initial_members.keys().map(|id| id.0).collect();
+    let nodes: BTreeMap<u64, Member> = initial_members.iter().map(|(id, member)| (id.0, member.clone())).collect();
     let membership = RaftMembership::new(vec![voters], nodes).map_err(io::Error::other)?;
     Ok(encode_membership(&membership).encode_to_vec().into())
 }
 
-/// Writes the founding membership as entry 0 of an empty log. Every founder writes the same entry, so no
-/// founder has to propose it.
-pub async fn seed(log: &Log, founders: &BTreeMap<MemberId, Member>) -> io::Result<()> {
-    let payload = founding_membership(founders)?;
+/// Writes the initial membership as entry 0 of an empty log. Every initial member writes the same entry, so none has
+/// to propose it.
+pub async fn seed(log: &Log, initial_members: &BTreeMap<MemberId, Member>) -> io::Result<()> {
+    let payload = founding_membership(initial_members)?;
     let entry = Entry { id: LogId { term: 0, index: 0 }, kind: EntryKind::Membership, payload };
     let (flushed, done) = oneshot::channel();
     log.append(vec![entry], Box::new(move |result| drop(flushed.send(result))))?;
@@ -179,11 +179,11 @@ impl Consensus {
         addresses: Addresses,
         metrics: Arc<Metrics>,
     ) -> io::Result<(Self, mpsc::UnboundedReceiver<PeerRefusal>)> {
-        log_store::follow_table(&log, store.applied().last, options.me).await?;
+        log_store::align_with_database(&log, store.applied().last, options.me).await?;
         let config = options.engine_config().map_err(io::Error::other)?;
         let events = Arc::new(Events::new(world.clock.clone()));
         let election = SharedElection::new(&options);
-        let (pool, news) = PeerPool::new(
+        let (pool, peer_events) = PeerPool::new(
             world.net.clone(),
             &options,
             faults,
@@ -201,7 +201,7 @@ impl Consensus {
         let raft = Raft::new(options.me.0, Arc::new(config), network, log_store, machine.clone())
             .await
             .map_err(io::Error::other)?;
-        tokio::spawn(resume(raft.clone(), news.returned));
+        tokio::spawn(resume(raft.clone(), peer_events.returned));
         let inner = Inner {
             raft,
             machine,
@@ -222,10 +222,10 @@ impl Consensus {
             missing: watch::Sender::new(None),
             clock: world.clock.clone(),
             announced_commit: AtomicU64::new(0),
-            handed_over: Mutex::default(),
+            transfer_started: Mutex::default(),
             last_confirmers: Mutex::default(),
         };
-        Ok((Self { inner: Arc::new(inner) }, news.refusals))
+        Ok((Self { inner: Arc::new(inner) }, peer_events.refusals))
     }
 
     pub fn me(&self) -> MemberId {
@@ -238,7 +238,7 @@ impl Consensus {
 
     /// The deadlines at the round trip to the farthest voter.
     pub fn timing(&self) -> Timing {
-        self.inner.pool.distances().timing()
+        self.inner.pool.rtts().timing()
     }
 
     /// The receiver of messages to the engine, for the peer service.
@@ -257,12 +257,12 @@ impl Consensus {
 
     /// Whether this node's disk has finished no write for so long that its leader does not count on it.
     pub fn is_disk_broken(&self) -> bool {
-        self.inner.log.stalled_for() >= BROKEN_AFTER
+        self.inner.log.stalled_for() >= DISK_STALL_TIMEOUT
     }
 
     // ---- state
 
-    /// Who leads, without the cost of a whole view.
+    /// The current leader, without the cost of a whole view.
     pub fn leadership(&self) -> Leadership {
         self.inner.election.standing().leadership(Instant::now(), &self.engine())
     }
@@ -340,7 +340,7 @@ impl Consensus {
         let peer = (id != self.inner.options.me).then(|| self.inner.pool.peer(id, member));
         let follower = peer.as_ref().filter(|_| metrics.state == ServerState::Leader);
         let snapshot = peer.as_ref().map_or(&self.inner.receiving, |peer| peer.snapshot_progress()).get();
-        let round_trip = self.inner.pool.distances().round_trip(id);
+        let round_trip = self.inner.pool.rtts().round_trip(id);
         let url = self.addresses().find(id, &member.url);
         MemberView {
             id,
@@ -360,7 +360,7 @@ impl Consensus {
         }
     }
 
-    /// Logs a line of this node's story with the term and the revision, and notes it as an event.
+    /// Logs a line of this node's event log with the term and the revision, and notes it as an event.
     pub fn log_event(&self, line: &str) {
         tracing::info!(term = self.term(), revision = self.inner.store.revision(), "{line}");
         self.inner.events.note(EventKind::Line(line.to_owned()));
@@ -409,7 +409,7 @@ impl Consensus {
         let _ = self.inner.raft.trigger().elect(true).await;
     }
 
-    /// Begins the next term at once, as a node of the Raft paper does at its timeout. Only the laboratory wants that.
+    /// Begins the next term at once, as a node of the Raft paper does at its timeout. Only the lab uses it.
     pub async fn campaign_without_pre_vote(&self) {
         let _ = self.inner.raft.trigger().elect(false).await;
     }
@@ -428,7 +428,7 @@ impl Consensus {
     /// Stops the engine, and writes everything applied to disk.
     pub async fn shutdown(&self) {
         let _ = self.inner.raft.shutdown().await;
-        // A damaged table gets no more writes, and the node has said so.
+        // A corrupt database gets no more writes, and the node has already logged that.
         if let Err(error) = self.inner.machine.flush().await
             && self.inner.store.damage_found().is_none()
         {
@@ -441,7 +441,7 @@ impl Consensus {
         self.inner.machine.flush().await
     }
 
-    /// Tells the store how far the log is on disk, so that the store can write these changes to its table.
+    /// Tells the store how far the log is on disk, so that the store can write these changes to its database.
     pub fn tell_durable(&self) {
         self.inner.machine.tell_durable();
     }

@@ -1,8 +1,8 @@
 //! Remembers where the log ended a moment ago.
 //!
-//! Under load, a distant follower always lacks the newest entries, although they are on their way: at 1,000
-//! entries a second and a round trip of 300 ms, it seems to be 300 entries behind. So a follower counts as up to
-//! date if it has the entries for which its answer was due.
+//! Under load, a distant follower always lacks the newest entries, although they are on their way: at 1,000 entries
+//! a second and a round trip of 300 ms, it seems to be 300 entries behind. So a follower counts as up to date if it
+//! has the entries for which its response was due.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use bellwether_base::types::LogIndex;
 
-/// Twice the longest round trip that is distance and not congestion.
-const KEPT: Duration = Duration::from_secs(2);
+/// Twice the longest RTT that is caused by geography rather than congestion.
+const RETENTION: Duration = Duration::from_secs(2);
 
-/// The last index of the log at each recent look, the oldest first.
+/// The last index of the log at each recent tick, the oldest first.
 #[derive(Default)]
 pub struct LogEnds(VecDeque<(Instant, Option<LogIndex>)>);
 
@@ -22,7 +22,7 @@ impl LogEnds {
     pub fn note(&mut self, last: Option<LogIndex>) {
         let now = Instant::now();
         self.0.push_back((now, last));
-        while self.0.pop_front_if(|(at, _)| now - *at > KEPT).is_some() {}
+        while self.0.pop_front_if(|(at, _)| now - *at > RETENTION).is_some() {}
     }
 
     /// The last entry that a follower at this round trip should have acknowledged, if the log ends at `last`.

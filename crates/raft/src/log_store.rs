@@ -67,22 +67,23 @@ impl Appended {
     }
 }
 
-/// Makes the log fit a table that came as a snapshot while the engine did not run, as the engine does when it installs
-/// one itself. `table` is the last entry in the table. Each step may be repeated after a crash.
-pub(super) async fn follow_table(log: &Log, table: Option<LogId>, me: MemberId) -> io::Result<()> {
+/// Aligns the log with a database that arrived as a snapshot while the engine was not running, as the engine does
+/// when it installs one itself. `last_applied` is the last entry in the database. Each step may be repeated after a
+/// crash.
+pub(super) async fn align_with_database(log: &Log, last_applied: Option<LogId>, me: MemberId) -> io::Result<()> {
     let is_purged = |id: &LogId| log.last_purged().is_some_and(|purged| purged.index >= id.index);
-    let Some(table) = table.filter(|table| !log.holds(*table) && !is_purged(table)) else { return Ok(()) };
+    let Some(last_applied) = last_applied.filter(|last_applied| !log.holds(*last_applied) && !is_purged(last_applied)) else { return Ok(()) };
 
-    if log.vote().is_none_or(|vote| vote.term < table.term) {
+    if log.vote().is_none_or(|vote| vote.term < last_applied.term) {
         // No entry may be newer than the vote. A node may always vote for itself in a term that it has not seen.
-        log.save_vote(Vote { term: table.term, voted_for: me.0, committed: false }).await?;
+        log.save_vote(Vote { term: last_applied.term, voted_for: me.0, committed: false }).await?;
     }
-    // The table's entry is committed, and this log lacks it. So each entry here is either in the table, or on a
-    // branch that will never be committed.
-    if log.last_id().is_some_and(|last| last.index >= table.index || last.term > table.term) {
+    // The database's entry is committed, and this log lacks it. So each entry here is either in the database, or on
+    // a branch that will never be committed.
+    if log.last_id().is_some_and(|last| last.index >= last_applied.index || last.term > last_applied.term) {
         log.truncate_after(None).await?;
     }
-    log.purge(table).await?;
+    log.purge(last_applied).await?;
     log.flush().await
 }
 
@@ -235,24 +236,24 @@ mod tests {
     /// The indexes of the entries that the reader returns from `start` on.
     async fn sent_from(start: u64) -> Vec<u64> {
         let entries = LogStore::new(purged_log().await).limited_get_log_entries(start, END).await;
-        entries.expect("a sound log").iter().map(|entry| entry.log_id.index).collect()
+        entries.expect("an intact log").iter().map(|entry| entry.log_id.index).collect()
     }
 
     #[tokio::test]
-    async fn the_log_keeps_only_entries_that_continue_the_table() {
+    async fn the_log_keeps_only_entries_that_continue_the_database() {
         let (me, later) = (MemberId(7), |index| LogId { term: 2, index });
-        // The table is behind the log, ahead of it, or on another branch that is shorter or longer.
-        for (table, last) in
+        // The database is behind the log, ahead of it, or on another branch that is shorter or longer.
+        for (last_applied, last) in
             [(id(6), id(END - 1)), (id(20), id(20)), (later(6), later(6)), (later(20), later(20))]
         {
             let log = purged_log().await;
             let vote = Vote { term: 1, voted_for: 3, committed: true };
             log.save_vote(vote).await.expect("a vote");
-            follow_table(&log, Some(table), me).await.expect("a sound disk");
+            align_with_database(&log, Some(last_applied), me).await.expect("a healthy disk");
 
-            assert_eq!(log.last_id(), Some(last), "table at {table}");
+            assert_eq!(log.last_id(), Some(last), "database at {last_applied}");
             let own = Vote { term: 2, voted_for: me.0, committed: false };
-            assert_eq!(log.vote(), Some(if table.term == 1 { vote } else { own }), "table at {table}");
+            assert_eq!(log.vote(), Some(if last_applied.term == 1 { vote } else { own }), "database at {last_applied}");
         }
     }
 
@@ -262,7 +263,7 @@ mod tests {
         for purged in 0..=PURGED_UPTO {
             assert_eq!(sent_from(purged).await, [0; 0], "from {purged} on");
             // The log itself returns the entries that it has.
-            let read = purged_log().await.read(purged..END, usize::MAX).expect("a sound log");
+            let read = purged_log().await.read(purged..END, usize::MAX).expect("an intact log");
             assert_eq!(read.iter().map(|entry| entry.id.index).collect::<Vec<_>>(), held);
         }
         assert_eq!(sent_from(PURGED_UPTO + 1).await, held);

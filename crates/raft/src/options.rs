@@ -23,10 +23,10 @@ pub struct Options {
     pub me: MemberId,
     pub name: MemberName,
     pub run: Run,
-    /// The nonces of the runs before this one, oldest first, and the term in which this one began.
+    /// The nonces of the boots before this one, oldest first, and the term in which this one began.
     pub ancestors: Vec<u64>,
     pub first_term: Term,
-    /// The index of the last log entry when this run began.
+    /// The index of the last log entry when this node booted.
     pub log_end: LogIndex,
     /// The address at which this node expects to be reachable.
     pub url: String,
@@ -39,7 +39,7 @@ pub struct Options {
     pub policy: ElectionPolicy,
     /// `LEADER_PRIORITY`
     pub priority: u32,
-    /// True if this node hands over to a voter that is clearly nearer to a majority.
+    /// True if this node transfers leadership to a voter that is clearly nearer to a majority.
     pub moves_by_distance: bool,
     /// True if this node does not wait for a leader whose process has ended.
     pub early_election: bool,

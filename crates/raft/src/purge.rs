@@ -14,9 +14,9 @@ use bellwether_base::types::LogIndex;
 use super::Consensus;
 
 /// A follower that has not answered for this time is not catching up. It is as long as a transfer may stall.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
-/// The time after which entries that were kept for a follower are looked at again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time after which entries that were kept for a follower are checked again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// Purges the log after each snapshot, until the engine stops.
@@ -27,15 +27,15 @@ impl Consensus {
             if let Some(upto) = snapshot.and_then(|last| last.index.checked_sub(self.options().log_keep)) {
                 self.purge(self.kept_for_followers(upto).unwrap_or(upto)).await;
             }
-            if let Ok(Err(_stopped)) = tokio::time::timeout(LOOK_AGAIN, snapshots.changed()).await {
+            if let Ok(Err(_stopped)) = tokio::time::timeout(POLL_INTERVAL, snapshots.changed()).await {
                 return;
             }
         }
     }
 
-    /// Deletes log entries that the table holds, even if there are few. Large values can make such a log
-    /// large. Each call deletes the entries that the previous call has written to the table. Entries that
-    /// were kept for a follower go last.
+    /// Deletes log entries that the database holds, even if there are few. Large values can make such a log large.
+    /// Each call deletes the entries that the previous call has written to the database. Entries that were kept for
+    /// a follower go last.
     pub async fn trim_log(&self) {
         let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
         if let Some(snapshot) = snapshot {
@@ -61,19 +61,20 @@ impl Consensus {
         let needs = view.members.iter().filter(|member| member.id != self.me()).filter_map(|member| {
             let peer = self.peer(member.id)?;
             let snapshot = peer.sent_snapshot(view.term)?;
-            // An install can take minutes. Meanwhile the follower confirms no heartbeat, because it cannot take entries.
-            let is_there = member.answered_within(GIVE_UP_AFTER) || peer.took_snapshot_within(GIVE_UP_AFTER);
+            // An install can take minutes. Meanwhile the follower confirms no heartbeat, because it cannot take
+            // entries.
+            let is_there = member.answered_within(CATCH_UP_TIMEOUT) || peer.took_snapshot_within(CATCH_UP_TIMEOUT);
             is_there.then(|| member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
         });
         needs.min().filter(|index| *index < upto)
     }
 
     async fn purge(&self, upto: LogIndex) {
-        // An entry must be in the table on disk, and the engine must know that it is applied: openraft panics if it
-        // purges an entry that it has yet to hand to apply (its issue 2116).
+        // An entry must be in the database on disk, and the engine must know that it is applied: openraft panics if
+        // it purges an entry that it has yet to hand to apply (its issue 2116).
         let applied = self.inner.raft.metrics().borrow_watched().last_applied.map(|last| last.index);
-        let in_table = self.inner.store.durable().last.map(|last| last.index);
-        let Some(upto) = Some(upto).min(applied).min(in_table) else { return };
+        let in_database = self.inner.store.durable().last.map(|last| last.index);
+        let Some(upto) = Some(upto).min(applied).min(in_database) else { return };
 
         if self.inner.log.last_purged().is_none_or(|last| last.index < upto) {
             // An error means that the engine has stopped, which is handled elsewhere.

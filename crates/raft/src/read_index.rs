@@ -1,9 +1,9 @@
 //! ReadIndex (Ongaro's thesis, section 6.4): a leader confirms with a majority that it still leads. Then it
 //! returns the *read index*, the entry that a node must have applied before it answers the read.
 //!
-//! openraft's own function matches answers to messages by log id. So the answer to an older message also
-//! counts for a later message that ends at the same entry, and answers from before a pause could confirm a
-//! paused leader. Here each answer belongs to its question.
+//! openraft's own function matches responses to messages by log id. So the response to an older message also counts
+//! for a later message that ends at the same entry, and responses from before a pause could confirm a paused leader.
+//! Here each response belongs to its question.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -23,7 +23,8 @@ use super::network::pool::Peer;
 use super::planted;
 use super::types::{RaftMembership, RaftVote, from_raft_id, to_raft_id, to_raft_vote};
 
-/// The most that a read loses if a member that was quick has become slow. On a LAN, most answers come earlier.
+/// The most latency that is added to a read if a member that was quick has become slow. On a LAN, most responses
+/// come earlier.
 const ASK_SPARE_AFTER: Duration = Duration::from_millis(2);
 
 /// The reason why the leadership could not be confirmed for a read.
@@ -38,7 +39,7 @@ pub enum ConfirmError {
 }
 
 /// This node's leadership, as the engine knows it.
-struct Leadership {
+struct LeadershipView {
     vote: RaftVote,
     /// The membership that is in force.
     membership: RaftMembership,
@@ -48,7 +49,7 @@ struct Leadership {
 impl Consensus {
     /// Asks a quorum whether this node still leads. Returns the read index for reads before this call.
     pub async fn confirm_leadership(&self) -> Result<LogId, ConfirmError> {
-        let Leadership { vote, membership, committed } = self.leading_vote().await?;
+        let LeadershipView { vote, membership, committed } = self.leading_vote().await?;
         let read_index = self.read_index(vote.leader_id.term, committed).await?;
         debug_assert_eq!(
             read_index.term, vote.leader_id.term,
@@ -75,7 +76,7 @@ impl Consensus {
         asker: MemberId,
         its_vote: &RaftVote,
     ) -> Result<Option<LogId>, ConfirmError> {
-        let Leadership { vote, membership, committed } = self.leading_vote().await?;
+        let LeadershipView { vote, membership, committed } = self.leading_vote().await?;
         if !asker_is_enough(&membership, &vote, asker, its_vote) && !is_planted(Bug::AskerIsEnough) {
             return Ok(None);
         }
@@ -83,16 +84,16 @@ impl Consensus {
     }
 
     /// This node's leadership at one moment after this call.
-    async fn leading_vote(&self) -> Result<Leadership, ConfirmError> {
-        let look = self.inner.raft.with_raft_state(|state| {
+    async fn leading_vote(&self) -> Result<LeadershipView, ConfirmError> {
+        let query = self.inner.raft.with_raft_state(|state| {
             let leads = state.server_state == ServerState::Leader;
-            leads.then(|| Leadership {
+            leads.then(|| LeadershipView {
                 vote: *state.vote_ref(),
                 membership: state.membership_state.effective().membership().clone(),
                 committed: state.local_committed().copied().map(from_raft_id),
             })
         });
-        let leadership = look.await.map_err(|fatal| ConfirmError::Stopped(fatal.to_string()))?;
+        let leadership = query.await.map_err(|fatal| ConfirmError::Stopped(fatal.to_string()))?;
         leadership.ok_or(ConfirmError::NotLeader)
     }
 

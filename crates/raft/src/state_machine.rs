@@ -1,8 +1,8 @@
 //! Both ends of a log entry's life: [`Consensus::propose`] hands it to the engine, and [`StateMachine`] applies it
 //! to the store once a majority has it on disk. The replies of the apply go back to the proposer.
 //!
-//! The table on disk is the snapshot. To build one, this module flushes the log, then writes the applied
-//! changes to the table, and begins a read transaction. Nothing is copied until the snapshot is sent.
+//! The database on disk is the snapshot. To build one, this module flushes the log, then writes the applied changes
+//! to the database, and begins a read transaction. Nothing is copied until the snapshot is sent.
 
 use std::io;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub enum SnapshotData {
 pub struct StateMachine {
     store: Store,
     log: Log,
-    /// Apply entries that take long.
+    /// The workers that apply long-running entries.
     workers: Workers,
     /// The newest format of log entries that this node reads.
     newest_format: u32,
@@ -92,7 +92,8 @@ impl StateMachine {
             }
             EntryPayload::Normal(batch) => {
                 let batch = CommandBatch::read(batch.encoded, self.newest_format)?;
-                // The mark of a tick would double the writes of an idle node. The next tick takes it along.
+                // Writing the committed mark for a tick would double the writes of an idle node. The next tick
+                // carries it.
                 if !batch.is_only_ticks() {
                     self.log.write_committed_soon();
                 }
@@ -114,14 +115,14 @@ impl StateMachine {
         }
     }
 
-    /// Tells the store how far the log is on disk. Later changes must not reach the table.
+    /// Tells the store how far the log is on disk. Later changes must not reach the database.
     pub fn tell_durable(&self) {
         if let Some(durable) = self.log.durable_id() {
             self.store.log_is_durable_upto(durable.index);
         }
     }
 
-    /// Writes everything applied to disk: first the log, then the table.
+    /// Writes everything applied to disk: first the log, then the database.
     pub async fn flush(&self) -> io::Result<()> {
         self.log.flush().await?;
         self.tell_durable();
@@ -137,7 +138,7 @@ impl StateMachine {
         writer.finish()
     }
 
-    /// This node's own snapshot, up to the last entry in the table. No data is read yet.
+    /// This node's own snapshot, up to the last entry in the database. No data is read yet.
     fn current(&self) -> io::Result<RaftSnapshot> {
         let image = self.store.image()?;
         let meta = snapshot_meta(image.applied())?;
@@ -207,7 +208,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let received = match snapshot {
             SnapshotData::Received(received) => *received,
-            // At a start, openraft offers this node's own table, which is already in place.
+            // At a start, openraft offers this node's own database, which is already in place.
             SnapshotData::Image(image) if image.applied().last <= self.store.applied().last => return Ok(()),
             SnapshotData::Image(image) => self.copy(*image)?,
         };

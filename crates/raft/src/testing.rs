@@ -60,12 +60,12 @@ pub fn options() -> Options {
     }
 }
 
-/// Starts the engine of [`ME`] in a cluster with these founders, who all have the same URL.
-pub async fn start(founders: &[u64], url: &str, early_election: bool, workers: Workers) -> Consensus {
+/// Starts the engine of [`ME`] in a cluster with these initial members, which all have the same URL.
+pub async fn start(initial_members: &[u64], url: &str, early_election: bool, workers: Workers) -> Consensus {
     let disk: Arc<dyn Disk> = Arc::new(FakeDisk::default());
     let (log, store) = storage(&disk, &workers);
     let member = |id: &u64| (MemberId(*id), Member { url: url.to_owned(), ..Member::default() });
-    seed(&log, &founders.iter().map(member).collect()).await.expect("a log");
+    seed(&log, &initial_members.iter().map(member).collect()).await.expect("a log");
     let options = Options { early_election, ..options() };
     let world = World {
         net: Arc::new(RealNet),

@@ -23,8 +23,8 @@ impl Consensus {
         sleep_until(next_multiple(self.inner.started, period, Instant::now()))
     }
 
-    /// Sleeps until the next tick, for a check of who leads. A follower sleeps longer while its leader's lease
-    /// outlasts that, so the caller must also wait for [`Consensus::changes`].
+    /// Sleeps until the next tick, for a check of the current leader. A follower sleeps longer while its leader's
+    /// lease outlasts that, so the caller must also wait for [`Consensus::changes`].
     pub fn next_check(&self, period: Duration) -> Sleep {
         let (timing, standing) = (self.timing(), self.inner.election.standing());
         let long = timing.heartbeat * 2;

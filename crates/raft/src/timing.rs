@@ -9,8 +9,8 @@
 //!   300 ms      650 ms         660 ms        1.9 s          2.7 s
 //! ```
 //!
-//! The lease needs only one round trip, because heartbeats do not wait for each other
-//! (`network/heartbeat.rs`). Their distance is the same on any link, until TCP has to retransmit one.
+//! The lease needs only one round trip, because heartbeats do not wait for each other (`network/heartbeat.rs`).
+//! Their spacing is the same on any link, until TCP has to retransmit one.
 //!
 //! Pings measure the round trip to each member (`network/keep_alive.rs`). A deadline for one member uses
 //! that member's round trip, and a deadline of an election uses the longest one among the voters. Safety
@@ -27,43 +27,43 @@ use super::election::CheckQuorum;
 
 /// The round trip of a member that has not been measured: about the longest between two data centres.
 const ASSUMED_ROUND_TRIP: Duration = Duration::from_millis(300);
-/// A longer round trip is congestion and not distance, so it does not delay failover any further.
+/// A longer RTT is caused by congestion rather than geography, so it does not delay failover any further.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// The slowest link on which large messages still arrive in time: 1 Mbit/s.
 const MIN_BYTES_PER_SECOND: f64 = 125_000.0;
-/// The number of pings whose median is the round trip. One or two slow answers, such as those of a process
-/// that was paused, then have no effect.
+/// The number of pings whose median is the round trip. One or two slow responses, such as those of a process that
+/// was paused, then have no effect.
 const SAMPLES: usize = 5;
-/// The number of pings whose shortest time is the distance. Jitter and busy processors only ever add time.
-const DISTANCE_SAMPLES: usize = 10;
-/// Above this traffic between two pings, this node may have filled the queues of a thin link by itself.
+/// The number of pings over which the minimum RTT is taken. Jitter and busy CPUs only ever add time.
+const MIN_RTT_SAMPLES: usize = 10;
+/// Above this traffic between two pings, this node may have filled the queues of a slow link by itself.
 pub(super) const QUIET_LINK_BYTES: u64 = 16 * 1024;
 
 /// The measured round trips to the other members.
-pub struct Distances {
+pub struct PeerRtts {
     settings: Timing,
-    members: Mutex<BTreeMap<MemberId, Distance>>,
+    members: Mutex<BTreeMap<MemberId, PeerRtt>>,
 }
 
 #[derive(Default)]
-struct Distance {
+struct PeerRtt {
     votes: bool,
     /// The times of the latest pings, the oldest first.
     samples: VecDeque<Duration>,
     /// The median of `samples`.
     round_trip: Option<Duration>,
-    /// The times that count for the distance, the oldest first. They outlast an outage of the member.
+    /// The samples for the minimum RTT, the oldest first. They outlast an outage of the member.
     quiet_samples: VecDeque<Duration>,
 }
 
-impl Distance {
+impl PeerRtt {
     /// `None` until there are enough pings that one of them has met no delay.
     fn shortest(&self) -> Option<Duration> {
         self.quiet_samples.iter().min().copied().filter(|_| self.quiet_samples.len() >= SAMPLES)
     }
 }
 
-impl Distances {
+impl PeerRtts {
     pub fn new(settings: Timing) -> Self {
         Self { settings, members: Mutex::default() }
     }
@@ -71,14 +71,14 @@ impl Distances {
     /// Sets the members that are measured, each with whether it votes.
     pub fn set_members(&self, members: impl Iterator<Item = (MemberId, bool)>) {
         let mut known = self.members.lock();
-        let keep = |(id, votes)| (id, Distance { votes, ..known.remove(&id).unwrap_or_default() });
+        let keep = |(id, votes)| (id, PeerRtt { votes, ..known.remove(&id).unwrap_or_default() });
         *known = members.map(keep).collect();
     }
 
     /// Notes the time that a ping took. `None` forgets the round trip of a member that does not answer.
     pub fn note(&self, member: MemberId, sample: Option<Duration>) {
         let mut members = self.members.lock();
-        let Some(Distance { samples, round_trip, .. }) = members.get_mut(&member) else { return };
+        let Some(PeerRtt { samples, round_trip, .. }) = members.get_mut(&member) else { return };
         match sample {
             Some(sample) => samples.push_back(sample),
             None => samples.clear(),
@@ -91,19 +91,19 @@ impl Distances {
         *round_trip = sorted.get(sorted.len().saturating_sub(1) / 2).copied();
     }
 
-    /// Notes the time of a ping for the distance. A ping on a busy link can only shorten that, because otherwise load
-    /// would make each leader look far away, and drive the leadership from node to node.
-    pub(super) fn note_distance(&self, member: MemberId, sample: Duration, is_busy: bool) {
+    /// Records a sample for the minimum RTT. A ping on a busy link can only lower the minimum, because otherwise
+    /// load would make each leader look far away, and drive the leadership from node to node.
+    pub(super) fn note_min_rtt(&self, member: MemberId, sample: Duration, is_busy: bool) {
         let mut members = self.members.lock();
-        let Some(Distance { quiet_samples: samples, .. }) = members.get_mut(&member) else { return };
+        let Some(PeerRtt { quiet_samples: samples, .. }) = members.get_mut(&member) else { return };
         let shortest = samples.iter().min().copied().filter(|_| is_busy);
         samples.push_back(shortest.map_or(sample, |shortest| shortest.min(sample)));
-        if samples.len() > DISTANCE_SAMPLES {
+        if samples.len() > MIN_RTT_SAMPLES {
             samples.pop_front();
         }
     }
 
-    /// The distance to a member: its shortest recent round trip.
+    /// The minimum recent RTT to a member.
     pub(super) fn shortest(&self, member: MemberId) -> Option<Duration> {
         self.members.lock().get(&member)?.shortest()
     }
@@ -144,14 +144,14 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The times at a measured round trip, or at an assumed one. etcd's guide asks for an election timeout of
-    /// ten round trips, so a long timeout is a sign of a long way.
+    /// The times at a measured round trip, or at an assumed one. etcd's guide asks for an election timeout of ten
+    /// round trips, so a long timeout indicates a long RTT.
     pub fn at(self, measured: Option<Duration>) -> Self {
         let assumed = ASSUMED_ROUND_TRIP.max(self.election_timeout / 10).min(MAX_ROUND_TRIP);
         Self { round_trip: measured.unwrap_or(assumed), ..self }
     }
 
-    /// `base`, and this number of round trips.
+    /// Returns `base` plus this number of RTTs.
     pub fn allow(&self, base: Duration, round_trips: u32) -> Duration {
         base + self.round_trip * round_trips
     }
@@ -174,9 +174,9 @@ impl Timing {
         (self.election_timeout * 3 / 10).max(self.heartbeat + Duration::from_millis(1))
     }
 
-    /// The random wait for a `spread` from 0 to 1.
-    pub(super) fn random_wait(&self, spread: f64) -> Duration {
-        self.shortest_wait() + self.election_timeout.saturating_sub(self.shortest_wait()).mul_f64(spread)
+    /// The random wait for a `jitter` from 0 to 1.
+    pub(super) fn random_wait(&self, jitter: f64) -> Duration {
+        self.shortest_wait() + self.election_timeout.saturating_sub(self.shortest_wait()).mul_f64(jitter)
     }
 
     /// The time between the turns of two ranks: a pre-vote and a vote, each with a sync on a loaded machine.
@@ -222,8 +222,8 @@ impl Timing {
     }
 
     /// The time for a vote, which must reach the voter's disk first. It is at least that of an election
-    /// (`election/election_time.rs`), and the engine ignores answers to an election that is over.
-    pub(super) fn vote(&self) -> Duration {
+    /// (`election/election_time.rs`), and the engine ignores responses to an election that is over.
+    pub(super) fn vote_timeout(&self) -> Duration {
         self.allow(Duration::from_secs(10), 4)
     }
 
@@ -246,7 +246,7 @@ impl Timing {
     // ---- connections
 
     /// The time without a received byte after which a connection with an unanswered ping is dead.
-    pub(super) fn silence(&self) -> Duration {
+    pub(super) fn idle_timeout(&self) -> Duration {
         self.allow(Duration::from_millis(1500).max(self.election_timeout), 4)
     }
 
@@ -275,7 +275,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_defaults_follow_the_round_trip() {
-        let row = |timing: Timing| [timing.lease(), timing.step(), timing.answer(), timing.silence()];
+        let row = |timing: Timing| [timing.lease(), timing.step(), timing.answer(), timing.idle_timeout()];
         assert_eq!(row(DEFAULTS), [350, 60, 700, 1500].map(ms));
         assert_eq!(row(DEFAULTS.at(Some(ms(300)))), [650, 660, 1900, 2700].map(ms));
         assert_eq!(DEFAULTS.handshake(), DEFAULTS.at(None).handshake());
@@ -295,24 +295,24 @@ pub(super) mod tests {
 
     #[test]
     fn two_slow_pings_do_not_change_the_round_trip_but_three_do() {
-        let (distances, voter, learner) = (Distances::new(DEFAULTS), MemberId(2), MemberId(3));
-        distances.set_members([(voter, true), (learner, false)].into_iter());
-        [2, 1, 2, 1400, 900].into_iter().for_each(|sample| distances.note(voter, Some(ms(sample))));
-        distances.note(learner, Some(ms(250)));
-        assert_eq!((distances.farthest(), distances.round_trip(learner)), (Some(ms(2)), Some(ms(250))));
-        distances.note(voter, Some(ms(800)));
-        assert_eq!(distances.farthest(), Some(ms(800)));
-        distances.note(voter, None);
-        assert_eq!((distances.farthest(), distances.timing().lease()), (None, ms(350)));
+        let (rtts, voter, learner) = (PeerRtts::new(DEFAULTS), MemberId(2), MemberId(3));
+        rtts.set_members([(voter, true), (learner, false)].into_iter());
+        [2, 1, 2, 1400, 900].into_iter().for_each(|sample| rtts.note(voter, Some(ms(sample))));
+        rtts.note(learner, Some(ms(250)));
+        assert_eq!((rtts.farthest(), rtts.round_trip(learner)), (Some(ms(2)), Some(ms(250))));
+        rtts.note(voter, Some(ms(800)));
+        assert_eq!(rtts.farthest(), Some(ms(800)));
+        rtts.note(voter, None);
+        assert_eq!((rtts.farthest(), rtts.timing().lease()), (None, ms(350)));
     }
 
     #[test]
-    fn the_distance_is_the_shortest_ping_and_grows_only_on_a_quiet_link() {
-        let (distances, voter) = (Distances::new(DEFAULTS), MemberId(2));
-        distances.set_members([(voter, true)].into_iter());
+    fn the_min_rtt_is_the_shortest_ping_and_grows_only_on_a_quiet_link() {
+        let (rtts, voter) = (PeerRtts::new(DEFAULTS), MemberId(2));
+        rtts.set_members([(voter, true)].into_iter());
         let after = |pings, time, is_busy| {
-            (0..pings).for_each(|_| distances.note_distance(voter, ms(time), is_busy));
-            distances.shortest(voter)
+            (0..pings).for_each(|_| rtts.note_min_rtt(voter, ms(time), is_busy));
+            rtts.shortest(voter)
         };
         assert_eq!([after(4, 20, false), after(1, 24, false)], [None, Some(ms(20))]);
         assert_eq!([after(100, 300, true), after(1, 15, true)], [Some(ms(20)), Some(ms(15))]);

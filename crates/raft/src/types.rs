@@ -29,7 +29,7 @@ pub struct Member {
     pub aim: Aim,
 }
 
-/// The future of a learner that is up to date. For a voter, it has no meaning.
+/// Specifies whether a learner is promoted once it has caught up. It has no meaning for a voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Aim {
     /// The learner stays a learner until an operator promotes it.

@@ -56,12 +56,12 @@ impl MemberView {
         self.incarnation != Incarnation::NONE
     }
 
-    /// On the leader: whether the member's last answer is younger than `time`.
+    /// On the leader: whether the member's last response is younger than `time`.
     pub fn answered_within(&self, time: Duration) -> bool {
         self.answered_ago.is_some_and(|ago| ago < time)
     }
 
-    /// The URL that clients are told.
+    /// The URL that is advertised to clients.
     pub fn client_url(&self) -> Option<String> {
         first_http(&self.client_urls).cloned()
     }

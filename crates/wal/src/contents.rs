@@ -1,7 +1,7 @@
 //! The contents of the log without the payloads: the entries' positions, the vote and the marks.
 //!
-//! Each kind of change has one function here. The function runs when the change is made, and again
-//! when a start reads the change from disk. So a restart finds the same contents as before.
+//! Each kind of change has one function here. The function runs when the change is made, and again when recovery
+//! reads the change from disk. So a restart finds the same contents as before.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,8 +10,8 @@ use super::format::{Checkpoint, Record};
 use super::{EntryKind, Vote};
 use bellwether_base::types::{LogId, LogIndex, Term};
 
-/// The place of one entry: the number of its frame, counted since the log was opened, and the
-/// position in that frame.
+/// The location of one entry: the number of its frame, counted since the log was opened, and the position in that
+/// frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
     pub term: Term,
@@ -28,8 +28,8 @@ pub(super) struct Contents {
     /// The committed entry. The log holds this entry or has held it, so the mark is never beyond
     /// the last entry.
     committed: Option<LogId>,
-    /// The entry right before the slots. Usually the purged entry. The two differ only while a
-    /// start reads a log whose oldest segments are already removed.
+    /// The entry right before the slots. Usually the purged entry. The two differ only while recovery reads a log
+    /// whose oldest segments are already removed.
     floor: Option<LogId>,
     /// The index of the first slot. The value has no meaning while `slots` is empty.
     first: LogIndex,
@@ -113,7 +113,7 @@ impl Contents {
 
     /// Fails unless the ids follow the last entry and one another. In an empty log without purged
     /// entries, the first id may have any index.
-    pub fn check_run(&self, ids: impl Iterator<Item = LogId>) -> io::Result<()> {
+    pub fn check_consecutive(&self, ids: impl Iterator<Item = LogId>) -> io::Result<()> {
         let mut last = self.last_id();
         for id in ids {
             if let Some(last) = last
@@ -168,11 +168,11 @@ impl Contents {
         }
     }
 
-    /// Applies a record that a start has read from the given frame.
+    /// Applies a record that recovery has read from the given frame.
     pub fn replay(&mut self, record: Record, frame: u64) -> io::Result<()> {
         match record {
             Record::Entry { id, kind, at, payload_bytes } => {
-                self.check_run(std::iter::once(id))?;
+                self.check_consecutive(std::iter::once(id))?;
                 self.push(id, Slot { term: id.term, frame, at, payload_bytes, kind });
             }
             Record::Vote(vote) => self.set_vote(vote),

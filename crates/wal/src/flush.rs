@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::format::{self, Checkpoint};
-use super::segment::{self, Active, Beginning, Blank, Segment, SpareSlot};
-use super::state::{Failure, FramePlace, LogBatch, LogState, Work};
+use super::segment::{self, ActiveSegment, SegmentStart, Preallocation, Segment, SpareSlot};
+use super::state::{Failure, FrameLocation, LogBatch, LogState, Work};
 use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::{Disk, Worker};
@@ -18,13 +18,13 @@ use bellwether_base::types::LogId;
 /// Asks the flush worker to look for batches.
 pub(super) struct Wake;
 /// Asks the worker that makes spare segments for a new one.
-pub(super) struct MakeSpare(pub Blank);
+pub(super) struct MakeSpare(pub Preallocation);
 
 pub(super) struct Flusher {
     pub state: Arc<Mutex<LogState>>,
     pub disk: Arc<dyn Disk>,
     pub metrics: Arc<Metrics>,
-    pub active: Active,
+    pub active: ActiveSegment,
     /// The state of the log after all frames before the tail. The next segment begins with this checkpoint.
     pub written: Checkpoint,
     /// A frame at the tail that holds only a committed mark and is not synced. The next frame
@@ -61,17 +61,17 @@ impl Flusher {
     }
 
     fn flush(&mut self, mut batch: LogBatch) -> io::Result<()> {
-        let place = match batch.frame {
+        let location = match batch.frame {
             None => None,
             Some(_) => match self.write(&mut batch) {
-                Ok(place) => Some(place),
+                Ok(location) => Some(location),
                 Err(error) => {
                     self.fail(&error, batch.waiters);
                     return Err(error);
                 }
             },
         };
-        let obsolete = self.state.lock().finish(&mut batch, place);
+        let obsolete = self.state.lock().finish(&mut batch, location);
         for waiter in batch.waiters {
             waiter(Ok(()));
         }
@@ -86,7 +86,7 @@ impl Flusher {
         }
     }
 
-    fn write(&mut self, batch: &mut LogBatch) -> io::Result<FramePlace> {
+    fn write(&mut self, batch: &mut LogBatch) -> io::Result<FrameLocation> {
         let bytes = batch.buffer.len().next_multiple_of(format::FRAME_ALIGN) as u64;
         if self.active.tail + bytes > self.active.bytes {
             self.roll(bytes)?;
@@ -95,7 +95,7 @@ impl Flusher {
         let active = &mut self.active;
         assert!(active.tail + bytes <= active.bytes, "a frame must fit into the zeros of its segment");
         debug_assert!(active.tail.is_multiple_of(format::FRAME_ALIGN as u64), "frames are aligned");
-        let place = FramePlace { segment: active.number, offset: active.tail };
+        let location = FrameLocation { segment: active.number, offset: active.tail };
         let crc = format::seal(&mut batch.buffer, active.epoch, active.tail, active.previous_crc);
         let begun = Instant::now();
         if is_planted(Bug::LogNotSynced) {
@@ -111,7 +111,7 @@ impl Flusher {
         active.previous_crc = crc;
         self.provisional = None;
         self.written = batch.after;
-        Ok(place)
+        Ok(location)
     }
 
     /// Continues in a new segment, which has room for a frame of `frame_bytes`.
@@ -124,16 +124,16 @@ impl Flusher {
             self.active.previous_crc = provisional.crc;
             self.written.committed = provisional.committed;
         }
-        let beginning = Beginning {
+        let beginning = SegmentStart {
             number: self.active.number + 1,
             checkpoint: &self.written,
             previous_crc: self.active.previous_crc,
         };
-        let next = Blank::for_frames_of(self.active.mean_frame_bytes());
+        let next = Preallocation::for_frames_of(self.active.mean_frame_bytes());
         self.active = segment::begin(&*self.disk, &self.spare, &beginning, self.segment_bytes, frame_bytes)?;
-        let Active { number, ref file, bytes, .. } = self.active;
+        let ActiveSegment { number, ref file, bytes, .. } = self.active;
         segment::mark_newest(&*self.disk, number)?;
-        self.state.lock().segments.insert(number, Segment { file: file.clone(), bytes, top: None });
+        self.state.lock().segments.insert(number, Segment { file: file.clone(), bytes, max_index: None });
         self.spare_maker.send(MakeSpare(next));
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Flusher {
         let mut frame = Vec::new();
         format::start_frame(&mut frame);
         format::put_committed(&mut frame, committed);
-        let Active { ref file, epoch, tail, previous_crc, bytes, .. } = self.active;
+        let ActiveSegment { ref file, epoch, tail, previous_crc, bytes, .. } = self.active;
         let crc = format::seal(&mut frame, epoch, tail, previous_crc);
         if tail + frame.len() as u64 > bytes {
             return Ok(());

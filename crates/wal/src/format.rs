@@ -71,7 +71,7 @@ pub(super) struct SegmentHeader {
 /// The reason why a segment's header is refused.
 pub(super) enum HeaderError {
     Newer(u32),
-    Damaged(&'static str),
+    Corrupt(&'static str),
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
@@ -101,10 +101,10 @@ pub(super) fn segment_header(header: SegmentHeader) -> Vec<u8> {
 
 pub(super) fn read_segment_header(bytes: &[u8]) -> Result<SegmentHeader, HeaderError> {
     let Some(bytes) = bytes.get(..SEGMENT_HEADER_BYTES) else {
-        return Err(HeaderError::Damaged("the file ends inside its header"));
+        return Err(HeaderError::Corrupt("the file ends inside its header"));
     };
     if bytes[..MAGIC.len()] != MAGIC {
-        return Err(HeaderError::Damaged("it does not begin with its magic number"));
+        return Err(HeaderError::Corrupt("it does not begin with its magic number"));
     }
     // The format is checked before the checksum, because a newer format may keep the checksum elsewhere.
     let format = u32_at(bytes, 8);
@@ -112,7 +112,7 @@ pub(super) fn read_segment_header(bytes: &[u8]) -> Result<SegmentHeader, HeaderE
         return Err(HeaderError::Newer(format));
     }
     if crc32c::crc32c(&bytes[..32]) != u32_at(bytes, 32) || bytes[36..].iter().any(|b| *b != 0) {
-        return Err(HeaderError::Damaged("the checksum of its header does not match"));
+        return Err(HeaderError::Corrupt("the checksum of its header does not match"));
     }
     Ok(SegmentHeader { number: u64_at(bytes, 16), epoch: u64_at(bytes, 24) })
 }
@@ -210,8 +210,8 @@ pub(super) fn put_entry(buffer: &mut Vec<u8>, id: LogId, kind: EntryKind, payloa
     buffer.extend_from_slice(payload);
 }
 
-/// Whether `record` is the complete and undamaged entry `id`.
-pub(super) fn entry_is_sound(record: &[u8], id: LogId) -> bool {
+/// Whether `record` is the complete and intact entry `id`.
+pub(super) fn entry_is_intact(record: &[u8], id: LogId) -> bool {
     let Some((header, payload)) = record.split_at_checked(ENTRY_HEADER_BYTES) else { return false };
     let crc = crc32c::crc32c_append(crc32c::crc32c(&header[..24]), payload);
     is_entry(header, id) && u32_at(header, 24) == crc

@@ -20,9 +20,9 @@
 //! checkpoint | vote for term 3 | entry 3.1 | entries 3.2, 3.3, 3.4 | zeros
 //! ```
 //!
-//! Frames fill segments (`segment`), which are files of zeros. So an append does not change a
-//! file's size, and a sync writes data only. A start reads the whole log (`recover`). Old entries
-//! are read from disk when they are needed (`read`).
+//! Frames fill segments (`segment`), which are files of zeros. So an append does not change a file's size, and a
+//! sync writes data only. Recovery reads the whole log at boot (`recover`). Old entries are read from disk when they
+//! are needed (`read`).
 //!
 //! An error of a write or a sync is final. The state of the data on disk is then unknown, so the
 //! log never retries, and every later change fails. Reads still work.
@@ -56,10 +56,10 @@ use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Term};
 use flush::{Flusher, MakeSpare, Wake};
 pub use read::Landmark;
-use read::Plan;
+use read::ReadPlan;
 pub use recover::FoundLog;
 pub use segment::is_own_file;
-use segment::{Blank, SpareSlot};
+use segment::{Preallocation, SpareSlot};
 use state::{Failure, LogState};
 
 /// How long a committed mark waits for an append that carries the mark to disk. After that time the mark is
@@ -123,7 +123,7 @@ struct LogInner {
 pub struct Log(Arc<LogInner>);
 
 impl Log {
-    /// Reads the log from disk. A torn end is cut; damage is an error.
+    /// Reads the log from disk. A torn tail is truncated, but corruption is an error.
     pub fn open(
         disk: Arc<dyn Disk>,
         workers: &Workers,
@@ -145,7 +145,7 @@ impl Log {
         let spare = SpareSlot::default();
         let found = found.recover(&*disk, &spare, segment_bytes)?;
         let spare_maker = start_spare_maker(&disk, workers, &spare, segment_bytes, reserve_bytes);
-        spare_maker.send(MakeSpare(Blank::Zeroed));
+        spare_maker.send(MakeSpare(Preallocation::Zeroed));
         let written = found.contents.checkpoint();
         let state = LogState::new(found.contents, found.frames, found.segments, cache_bytes);
         let state = Arc::new(Mutex::new(state));
@@ -189,7 +189,7 @@ impl Log {
         self.0.state.lock().save_committed(committed)
     }
 
-    /// Writes the committed mark alone, without a sync, unless a change takes it along within a moment.
+    /// Writes the committed mark alone, without a sync, unless another change carries it to disk shortly.
     pub fn write_committed_soon(&self) {
         if self.0.state.lock().begin_linger() {
             self.write_committed_later();
@@ -252,7 +252,7 @@ impl Log {
     /// The entries in `range` that the log holds. The result stops after `max_bytes` of payload,
     /// but has at least one entry.
     pub fn read(&self, range: Range<LogIndex>, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        let plan = Plan::new(&self.0.state.lock(), range, max_bytes)?;
+        let plan = ReadPlan::new(&self.0.state.lock(), range, max_bytes)?;
         plan.read()
     }
 
@@ -261,7 +261,7 @@ impl Log {
         self.0.state.lock().contents.slot(id.index).is_some_and(|slot| slot.term == id.term)
     }
 
-    /// The place of the last durable entry, by which a later look can tell whether the log was overwritten.
+    /// The offset of the last durable entry, which lets a later check detect whether the log was overwritten.
     pub fn landmark(&self) -> Option<Landmark> {
         Landmark::newest(&self.0.state.lock())
     }
@@ -363,8 +363,8 @@ fn start_spare_maker(
 ) -> Worker<MakeSpare> {
     let (disk, spare) = (disk.clone(), spare.clone());
     workers.spawn("log-spare", move |requests: &mut Vec<MakeSpare>| {
-        if let Some(MakeSpare(blank)) = requests.drain(..).next_back() {
-            segment::keep_spare(&*disk, &spare, segment_bytes, reserve_bytes, blank);
+        if let Some(MakeSpare(preallocation)) = requests.drain(..).next_back() {
+            segment::keep_spare(&*disk, &spare, segment_bytes, reserve_bytes, preallocation);
         }
     })
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::format::{self, ENTRY_HEADER_BYTES};
-use super::recover::damaged;
+use super::recover::corrupt;
 use super::segment::segment_path;
 use super::state::LogState;
 use super::{Entry, EntryKind};
@@ -15,33 +15,33 @@ use bellwether_base::env::File;
 use bellwether_base::types::{LogId, LogIndex};
 
 /// Neighbouring entries on disk are read together up to this size...
-const MAX_RUN_BYTES: u64 = 1 << 20;
+const MAX_EXTENT_BYTES: u64 = 1 << 20;
 /// ... unless the gap between two of them is larger than this, as after a truncation.
 const MAX_GAP_BYTES: u64 = 4096;
 
 /// The entries to read. The plan is made under the log's lock, and the disk is read without the lock.
 #[derive(Default)]
-pub(super) struct Plan {
-    runs: Vec<Run>,
-    /// The entries from memory, which follow those of the runs.
+pub(super) struct ReadPlan {
+    extents: Vec<Extent>,
+    /// The entries from memory, which follow those of the extents.
     cached: Vec<Entry>,
 }
 
-/// Entries that are read with one read of a segment.
-struct Run {
+/// A contiguous range of a segment, whose entries are fetched with a single read.
+struct Extent {
     segment: u64,
     file: Arc<dyn File>,
     bytes: Range<u64>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<PlannedEntry>,
 }
 
-struct Wanted {
+struct PlannedEntry {
     id: LogId,
     kind: EntryKind,
     record: Range<u64>,
 }
 
-impl Plan {
+impl ReadPlan {
     /// Plans a read. The plan has at least one entry if the log holds the first entry of `range`.
     pub fn new(state: &LogState, range: Range<LogIndex>, max_bytes: usize) -> io::Result<Self> {
         let contents = &state.contents;
@@ -64,23 +64,23 @@ impl Plan {
 
     fn add_from_disk(&mut self, state: &LogState, index: LogIndex) -> io::Result<()> {
         let slot = state.contents.slot(index);
-        let place = slot.and_then(|slot| state.frames.get(slot.frame));
-        let segment = place.and_then(|place| state.segments.get(&place.segment));
-        let (Some(slot), Some(place), Some(segment)) = (slot, place, segment) else {
+        let location = slot.and_then(|slot| state.frames.get(slot.frame));
+        let segment = location.and_then(|location| state.segments.get(&location.segment));
+        let (Some(slot), Some(location), Some(segment)) = (slot, location, segment) else {
             // The case is impossible, because the cache only drops entries that are on disk.
             return Err(io::Error::other(format!("entry {index} is neither in memory nor on disk")));
         };
-        let start = place.offset + u64::from(slot.at);
+        let start = location.offset + u64::from(slot.at);
         let record = start..start + ENTRY_HEADER_BYTES as u64 + u64::from(slot.payload_bytes);
         let id = LogId { term: slot.term, index };
-        let wanted = Wanted { id, kind: slot.kind, record: record.clone() };
-        match self.runs.last_mut() {
-            Some(run) if run.segment == place.segment && run.takes(&record) => {
-                run.bytes.end = record.end;
-                run.wanted.push(wanted);
+        let wanted = PlannedEntry { id, kind: slot.kind, record: record.clone() };
+        match self.extents.last_mut() {
+            Some(extent) if extent.segment == location.segment && extent.can_include(&record) => {
+                extent.bytes.end = record.end;
+                extent.wanted.push(wanted);
             }
-            _ => self.runs.push(Run {
-                segment: place.segment,
+            _ => self.extents.push(Extent {
+                segment: location.segment,
                 file: segment.file.clone(),
                 bytes: record,
                 wanted: vec![wanted],
@@ -90,19 +90,19 @@ impl Plan {
     }
 
     pub fn read(self) -> io::Result<Vec<Entry>> {
-        if self.runs.is_empty() {
+        if self.extents.is_empty() {
             return Ok(self.cached);
         }
         let mut entries = Vec::new();
-        for run in self.runs {
-            run.read(&mut entries)?;
+        for extent in self.extents {
+            extent.read(&mut entries)?;
         }
         entries.extend(self.cached);
         Ok(entries)
     }
 }
 
-/// The place on disk of an entry that was synced.
+/// The location on disk of an entry that was synced.
 pub struct Landmark {
     id: LogId,
     segment: u64,
@@ -111,13 +111,13 @@ pub struct Landmark {
 }
 
 impl Landmark {
-    /// The place of the last durable entry, if the log holds one.
+    /// The location of the last durable entry, if the log holds one.
     pub(super) fn newest(state: &LogState) -> Option<Self> {
         let id = state.durable_id()?;
         let slot = state.contents.slot(id.index)?;
-        let place = state.frames.get(slot.frame)?;
-        let file = state.segments.get(&place.segment)?.file.clone();
-        Some(Self { id, segment: place.segment, file, offset: place.offset + u64::from(slot.at) })
+        let location = state.frames.get(slot.frame)?;
+        let file = state.segments.get(&location.segment)?.file.clone();
+        Some(Self { id, segment: location.segment, file, offset: location.offset + u64::from(slot.at) })
     }
 
     /// Fails if the entry is not there any more, because somebody has written over the segment. The log itself never
@@ -135,30 +135,30 @@ impl Landmark {
             return Ok(());
         }
         // Appends bypass the kernel's cache, so only the disk can prove that the entry is gone.
-        self.file.forget_cached(0, self.offset + MAX_RUN_BYTES);
+        self.file.forget_cached(0, self.offset + MAX_EXTENT_BYTES);
         let why = format!("entry {} was written here, and is gone", self.id);
-        if is_there() { Ok(()) } else { Err(damaged(&segment_path(self.segment), self.offset, &why)) }
+        if is_there() { Ok(()) } else { Err(corrupt(&segment_path(self.segment), self.offset, &why)) }
     }
 }
 
-impl Run {
-    fn takes(&self, record: &Range<u64>) -> bool {
+impl Extent {
+    fn can_include(&self, record: &Range<u64>) -> bool {
         record.start >= self.bytes.end
             && record.start - self.bytes.end <= MAX_GAP_BYTES
-            && record.end - self.bytes.start <= MAX_RUN_BYTES
+            && record.end - self.bytes.start <= MAX_EXTENT_BYTES
     }
 
     fn read(self, entries: &mut Vec<Entry>) -> io::Result<()> {
         let mut bytes = vec![0; (self.bytes.end - self.bytes.start) as usize];
         self.file.read_at(self.bytes.start, &mut bytes)?;
         let bytes = Bytes::from(bytes);
-        for Wanted { id, kind, record } in self.wanted {
+        for PlannedEntry { id, kind, record } in self.wanted {
             let at = (record.start - self.bytes.start) as usize;
             let end = (record.end - self.bytes.start) as usize;
             let record_bytes = bytes.slice(at..end);
-            if !format::entry_is_sound(&record_bytes, id) {
+            if !format::entry_is_intact(&record_bytes, id) {
                 let why = format!("entry {id} is not what was written");
-                return Err(damaged(&segment_path(self.segment), record.start, &why));
+                return Err(corrupt(&segment_path(self.segment), record.start, &why));
             }
             entries.push(Entry { id, kind, payload: record_bytes.slice(ENTRY_HEADER_BYTES..) });
         }

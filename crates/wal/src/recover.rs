@@ -7,11 +7,11 @@
 //!
 //! ```text
 //! frame 1 | frame 2 | torn frame | zeros       a crash: cut the torn frame, and start
-//! frame 1 | bad frame | frame 3 | zeros        damage: do not start
+//! frame 1 | bad frame | frame 3 | zeros        corruption: do not start
 //! ```
 //!
-//! Any other defect is damage, and then the log does not open. A node that starts without an entry
-//! that it acknowledged could help to elect a leader that lacks the entry.
+//! Any other defect is corruption, and then the log does not open. A node that starts without an entry that it
+//! acknowledged could help to elect a leader that lacks the entry.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,8 +21,8 @@ use super::contents::Contents;
 use super::format::{
     self, Checkpoint, FRAME_ALIGN, FRAME_HEADER_BYTES, Frame, HeaderError, Record, SEGMENT_HEADER_BYTES,
 };
-use super::segment::{self, Active, Beginning, DIRECTORY, Listing, Segment, SpareSlot, segment_path};
-use super::state::{FramePlace, Frames};
+use super::segment::{self, ActiveSegment, SegmentStart, DIRECTORY, Listing, Segment, SpareSlot, segment_path};
+use super::state::{FrameLocation, Frames};
 use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
 use bellwether_base::env::{Disk, File};
 use bellwether_base::types::LogId;
@@ -36,55 +36,55 @@ pub(super) struct Recovered {
     pub contents: Contents,
     pub frames: Frames,
     pub segments: BTreeMap<u64, Segment>,
-    pub active: Active,
+    pub active: ActiveSegment,
 }
 
 /// A log that was read and checked, and whose files are as they were.
 #[derive(Default)]
 pub struct FoundLog {
-    reading: Reading,
+    scanner: Scanner,
     /// The last segment. `None` if the directory has no log.
-    active: Option<Active>,
+    active: Option<ActiveSegment>,
 }
 
 impl FoundLog {
-    /// Damage is an error.
+    /// Corruption is an error.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
         let Listing { segments, marks, .. } = Listing::read(disk)?;
         let Some((&last, older)) = segments.split_last() else { return Ok(Self::default()) };
         check_numbers(&segments)?;
         if let Some(newest) = marks.into_iter().find(|mark| *mark > last) {
-            return Err(damaged(&segment_path(newest), 0, "it is missing, and was the newest segment"));
+            return Err(corrupt(&segment_path(newest), 0, "it is missing, and was the newest segment"));
         }
 
-        let mut reading = Reading::default();
+        let mut scanner = Scanner::default();
         for number in older {
-            reading.segment(disk, *number, false)?;
+            scanner.segment(disk, *number, false)?;
         }
-        let active = reading.segment(disk, last, true)?;
-        if let Some((first, last)) = reading.contents.missing() {
+        let active = scanner.segment(disk, last, true)?;
+        if let Some((first, last)) = scanner.contents.missing() {
             let why = format!("entries {first} to {last}, which come before it, are gone");
-            return Err(damaged(&segment_path(segments[0]), 0, &why));
+            return Err(corrupt(&segment_path(segments[0]), 0, &why));
         }
-        Ok(Self { reading, active: Some(active) })
+        Ok(Self { scanner, active: Some(active) })
     }
 
     /// Whether the log has neither a vote nor an entry, and never had one.
     pub fn is_blank(&self) -> bool {
-        self.last_id().is_none() && self.reading.contents.vote().is_none()
+        self.last_id().is_none() && self.scanner.contents.vote().is_none()
     }
 
     pub fn last_id(&self) -> Option<LogId> {
-        self.reading.contents.last_id()
+        self.scanner.contents.last_id()
     }
 
     pub fn last_purged(&self) -> Option<LogId> {
-        self.reading.contents.purged()
+        self.scanner.contents.purged()
     }
 
     /// Whether this log proves that the entry with this id is not committed, because another one is.
     pub fn contradicts(&self, id: LogId) -> bool {
-        let contents = &self.reading.contents;
+        let contents = &self.scanner.contents;
         match contents.committed() {
             None => false,
             // Terms never go down along a log.
@@ -106,7 +106,7 @@ impl FoundLog {
     ) -> io::Result<Recovered> {
         *spare.lock() = segment::adopt_spare(disk, &Listing::read(disk)?, segment_bytes)?;
         let Some(active) = self.active else { return begin(disk, spare, segment_bytes) };
-        let Reading { contents, frames, segments, torn_bytes, .. } = self.reading;
+        let Scanner { contents, frames, segments, torn_bytes, .. } = self.scanner;
         if torn_bytes > 0 {
             tracing::warn!(
                 file = segment_path(active.number),
@@ -128,11 +128,11 @@ impl FoundLog {
 
 /// Makes the first segment of an empty directory.
 fn begin(disk: &dyn Disk, spare: &SpareSlot, segment_bytes: u64) -> io::Result<Recovered> {
-    let beginning = Beginning { number: 1, checkpoint: &Checkpoint::default(), previous_crc: 0 };
+    let beginning = SegmentStart { number: 1, checkpoint: &Checkpoint::default(), previous_crc: 0 };
     let active = segment::begin(disk, spare, &beginning, segment_bytes, 0)?;
     // The log's directory is new too, so its entry in the parent must be synced.
     disk.sync_dir("")?;
-    let segment = Segment { file: active.file.clone(), bytes: active.bytes, top: None };
+    let segment = Segment { file: active.file.clone(), bytes: active.bytes, max_index: None };
     Ok(Recovered {
         contents: Contents::default(),
         frames: Frames::default(),
@@ -145,7 +145,7 @@ fn check_numbers(numbers: &[u64]) -> io::Result<()> {
     for pair in numbers.windows(2) {
         if pair[1] != pair[0] + 1 {
             let why = format!("it is missing, although {} exists", segment_path(pair[1]));
-            return Err(damaged(&segment_path(pair[0] + 1), 0, &why));
+            return Err(corrupt(&segment_path(pair[0] + 1), 0, &why));
         }
     }
     Ok(())
@@ -153,7 +153,7 @@ fn check_numbers(numbers: &[u64]) -> io::Result<()> {
 
 /// Consecutive segments, as far as they were read.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct Scanner {
     pub contents: Contents,
     pub frames: Frames,
     pub segments: BTreeMap<u64, Segment>,
@@ -167,19 +167,19 @@ pub(super) struct Reading {
     buffer: Vec<u8>,
 }
 
-impl Reading {
+impl Scanner {
     pub fn with_purged_entries() -> Self {
         Self { keeps_purged: true, ..Self::default() }
     }
 
-    /// After an error, the frames before the damage are still there.
-    pub fn segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<Active> {
+    /// After an error, the frames before the corruption are still there.
+    pub fn segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<ActiveSegment> {
         let path = segment_path(number);
         let file = disk.open(&path, false)?;
         let mut window = Window::new(file.clone(), std::mem::take(&mut self.buffer))?;
         let bytes = window.length as u64;
         let epoch = check_header(&path, number, window.bytes_from(0, SEGMENT_HEADER_BYTES)?)?;
-        self.segments.insert(number, Segment { file: file.clone(), bytes, top: None });
+        self.segments.insert(number, Segment { file: file.clone(), bytes, max_index: None });
         let frames_before = self.frames.end();
         let tail = self.frames(number, epoch, &mut window)?;
         self.torn_bytes = check_rest(&path, &mut window, epoch, tail, is_last)?;
@@ -190,7 +190,7 @@ impl Reading {
         block.extend(&begun);
         let previous_crc = self.previous_crc.unwrap_or_default();
         let frames = self.frames.end() - frames_before;
-        Ok(Active { number, epoch, file, bytes, tail: tail as u64, block, previous_crc, frames })
+        Ok(ActiveSegment { number, epoch, file, bytes, tail: tail as u64, block, previous_crc, frames })
     }
 
     /// Replays the frames of a segment. Returns the offset after the last good frame.
@@ -199,18 +199,18 @@ impl Reading {
         let mut at = SEGMENT_HEADER_BYTES;
         while let Some(frame) = window.frame(at, epoch)? {
             if self.previous_crc.is_some_and(|crc| crc != frame.previous_crc) {
-                return Err(damaged(&path, at as u64, "this frame does not follow the one before it"));
+                return Err(corrupt(&path, at as u64, "this frame does not follow the one before it"));
             }
             self.replay(number, at, &frame).map_err(|error| match error.kind() {
                 io::ErrorKind::Unsupported => newer(&path, &format!("at byte {at}, {error}")),
-                _ => damaged(&path, at as u64, &error.to_string()),
+                _ => corrupt(&path, at as u64, &error.to_string()),
             })?;
             self.previous_crc = Some(frame.crc);
             at += frame.padded_len();
         }
         if at == SEGMENT_HEADER_BYTES {
             // The first frame was durable before the file got its name, so a crash cannot have torn it.
-            return Err(damaged(&path, at as u64, "its first frame is bad"));
+            return Err(corrupt(&path, at as u64, "its first frame is bad"));
         }
         Ok(at)
     }
@@ -218,13 +218,13 @@ impl Reading {
     fn replay(&mut self, number: u64, offset: usize, frame: &Frame<'_>) -> io::Result<()> {
         let frame_number = self.frames.end();
         let is_start = self.previous_crc.is_none();
-        let mut top = None;
+        let mut max_index = None;
         format::read_records(frame.bytes, |record| match record {
             Record::Checkpoint(checkpoint) if is_start => {
                 self.contents = Contents::from_checkpoint(&checkpoint);
                 Ok(())
             }
-            // A purge of entry 0, or of an entry that the log lacks, stands for data that came as a table.
+            // A purge of entry 0, or of an entry that the log lacks, stands for data that came as a database.
             Record::Purge(upto)
                 if self.keeps_purged
                     && upto.index > 0
@@ -234,14 +234,14 @@ impl Reading {
             }
             record => {
                 if let Record::Entry { id, .. } = record {
-                    top = top.max(Some(id.index));
+                    max_index = max_index.max(Some(id.index));
                 }
                 self.contents.replay(record, frame_number)
             }
         })?;
-        self.frames.push(FramePlace { segment: number, offset: offset as u64 });
+        self.frames.push(FrameLocation { segment: number, offset: offset as u64 });
         if let Some(segment) = self.segments.get_mut(&number) {
-            segment.top = segment.top.max(top);
+            segment.max_index = segment.max_index.max(max_index);
         }
         Ok(())
     }
@@ -301,8 +301,8 @@ impl Window {
 fn check_header(path: &str, number: u64, bytes: &[u8]) -> io::Result<u64> {
     match format::read_segment_header(bytes) {
         Ok(header) if header.number == number => Ok(header.epoch),
-        Ok(header) => Err(damaged(path, 0, &format!("it is segment {} by its header", header.number))),
-        Err(HeaderError::Damaged(why)) => Err(damaged(path, 0, why)),
+        Ok(header) => Err(corrupt(path, 0, &format!("it is segment {} by its header", header.number))),
+        Err(HeaderError::Corrupt(why)) => Err(corrupt(path, 0, why)),
         Err(HeaderError::Newer(format)) => Err(newer(
             path,
             &format!("it has format {format} and this version reads up to {}", format::FORMAT),
@@ -310,23 +310,23 @@ fn check_header(path: &str, number: u64, bytes: &[u8]) -> io::Result<u64> {
     }
 }
 
-/// Decides what follows the last good frame: zeros, a torn frame, or damage. Returns the length of the torn
+/// Decides what follows the last good frame: zeros, a torn frame, or corruption. Returns the length of the torn
 /// frame.
 fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last: bool) -> io::Result<usize> {
     let file = window.file.clone();
     let Some(end) = last_written(&*file, tail, window.length)? else { return Ok(0) };
     if !is_last {
-        return Err(damaged(path, tail as u64, "a bad frame, and the log goes on in the next segment"));
+        return Err(corrupt(path, tail as u64, "a bad frame, and the log goes on in the next segment"));
     }
     let is_cut_off = window.is_cut_off(tail, epoch)?;
     for at in (tail..=end).step_by(FRAME_ALIGN).skip(1) {
         if window.frame(at, epoch)?.is_some() {
             let why = format!("a bad frame, and a good one after it at byte {at}");
-            return Err(damaged(path, tail as u64, &why));
+            return Err(corrupt(path, tail as u64, &why));
         }
     }
     if is_cut_off {
-        return Err(damaged(path, tail as u64, "the file ends inside a frame: it has been cut short"));
+        return Err(corrupt(path, tail as u64, "the file ends inside a frame: it has been cut short"));
     }
     Ok(end + 1 - tail)
 }
@@ -348,7 +348,7 @@ fn last_written(file: &dyn File, tail: usize, length: usize) -> io::Result<Optio
     Ok(last)
 }
 
-pub(super) fn damaged(path: &str, offset: u64, why: &str) -> io::Error {
+pub(super) fn corrupt(path: &str, offset: u64, why: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("the log is damaged: DATA_DIR/{path} at byte {offset}: {why}"),

@@ -1,15 +1,15 @@
-//! Reads as many entries as possible from a log that may be damaged or incomplete, and changes nothing.
+//! Reads as many entries as possible from a log that may be corrupt or incomplete, and changes nothing.
 //!
-//! Damage splits a log into *stretches* of consecutive entries. For example, if segment 2 of three is cut short,
-//! the first stretch ends at the cut, and the second one has the entries of segment 3. A stretch also has the
-//! purged entries that are still in its segments, because the table that replaced them may be lost.
+//! Corruption splits a log into ranges of consecutive entries. For example, if segment 2 of three is cut short, the
+//! first range ends at the cut, and the second one has the entries of segment 3. A range also has the purged entries
+//! that are still in its segments, because the database that replaced them may be lost.
 
 use std::io;
 use std::ops::Range;
 
 use super::Entry;
-use super::read::Plan;
-use super::recover::Reading;
+use super::read::ReadPlan;
+use super::recover::Scanner;
 use super::segment::Listing;
 use super::state::LogState;
 use bellwether_base::env::Disk;
@@ -24,19 +24,19 @@ impl Stretch {
 
     /// The entries from this index on. The result stops after `max_bytes` of payload, but has at least one entry.
     pub fn read(&self, from: LogIndex, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        Plan::new(&self.0, from..LogIndex::MAX, max_bytes)?.read()
+        ReadPlan::new(&self.0, from..LogIndex::MAX, max_bytes)?.read()
     }
 }
 
-/// The stretches that have entries, oldest first.
+/// The ranges that have entries, oldest first.
 pub fn stretches(disk: &dyn Disk) -> io::Result<Vec<Stretch>> {
     let numbers = Listing::read(disk)?.segments;
-    let (mut stretches, mut reading) = (Vec::new(), Reading::with_purged_entries());
-    for (place, number) in numbers.iter().enumerate() {
-        let is_whole = reading.segment(disk, *number, false).is_ok();
-        if !is_whole || numbers.get(place + 1) != Some(&(number + 1)) {
-            let Reading { contents, frames, segments, .. } =
-                std::mem::replace(&mut reading, Reading::with_purged_entries());
+    let (mut stretches, mut scanner) = (Vec::new(), Scanner::with_purged_entries());
+    for (position, number) in numbers.iter().enumerate() {
+        let is_whole = scanner.segment(disk, *number, false).is_ok();
+        if !is_whole || numbers.get(position + 1) != Some(&(number + 1)) {
+            let Scanner { contents, frames, segments, .. } =
+                std::mem::replace(&mut scanner, Scanner::with_purged_entries());
             stretches.push(Stretch(LogState::new(contents, frames, segments, 0)));
         }
     }

@@ -45,26 +45,26 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 
 /// The size of a segment that is needed at once: at the first start, or when appends were faster
 /// than the worker that makes spares. Zeros for this size take a few milliseconds.
-const HASTY_SEGMENT_BYTES: u64 = 1 << 20;
+const ON_DEMAND_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// A spare takes at most one part in this many of the free space beyond the reserve. So spares are
 /// smaller on a small disk.
 const SPARE_SHARE: u64 = 16;
 
-/// For frames of this size, in bytes, zeroed segments do not pay. The zeros would double the bytes
-/// written, and the file system's bookkeeping costs next to nothing compared with so much data.
+/// For frames of this size, in bytes, zeroing a segment does not pay off. The zeros would double the bytes written,
+/// and the file system's bookkeeping costs next to nothing compared with so much data.
 const LARGE_FRAME_BYTES: u64 = 256 << 10;
 
 /// How the blocks of a new segment are prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Blank {
+pub(super) enum Preallocation {
     /// Zeros are written to the file. Later writes to such blocks are the fastest.
     Zeroed,
     /// The file system only reserves the space, so the file is ready soonest.
     Allocated,
 }
 
-impl Blank {
+impl Preallocation {
     /// The preparation that suits frames of about this size.
     pub fn for_frames_of(bytes: u64) -> Self {
         if bytes >= LARGE_FRAME_BYTES { Self::Allocated } else { Self::Zeroed }
@@ -78,12 +78,12 @@ pub(super) struct Segment {
     pub bytes: u64,
     /// The highest index of all entries in the segment, including truncated ones. The file can be
     /// removed once everything up to this index is purged.
-    pub top: Option<LogIndex>,
+    pub max_index: Option<LogIndex>,
 }
 
 /// The segment that is written to. Only one thread writes at a time.
 #[derive(Debug)]
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub number: u64,
     pub epoch: u64,
     pub file: Arc<dyn File>,
@@ -98,7 +98,7 @@ pub(super) struct Active {
     pub frames: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     /// The average size of the segment's frames.
     pub fn mean_frame_bytes(&self) -> u64 {
         self.tail / self.frames.max(1)
@@ -125,7 +125,7 @@ impl Active {
         Ok(())
     }
 
-    /// Moves the tail over bytes that were written without [`Active::append`]. The next append then
+    /// Moves the tail over bytes that were written without [`ActiveSegment::append`]. The next append then
     /// starts at the tail, not at the start of the tail's block.
     pub fn skip(&mut self, bytes: u64) {
         self.tail += bytes;
@@ -189,8 +189,8 @@ pub fn is_own_file(name: &str) -> bool {
     stems.any(|stem| u64::from_str_radix(stem, 16).is_ok())
 }
 
-/// Records that the log has reached this segment, whose name must be durable. The mark needs no sync: without
-/// it, a start only knows less.
+/// Records that the log has reached this segment, whose name must be durable. The mark needs no sync: without it,
+/// recovery merely cannot detect a missing last segment.
 pub(super) fn mark_newest(disk: &dyn Disk, number: u64) -> io::Result<()> {
     let mark = |number: u64| path(&format!("{number:08}{NEWEST_SUFFIX}"));
     let older = Listing::read(disk)?.marks;
@@ -208,13 +208,13 @@ fn segment_number(digits: &str, name: &str) -> io::Result<u64> {
     })
 }
 
-/// Takes over a spare from an earlier run, and removes the other files that are not segments.
+/// Takes over a spare from an earlier boot, and removes the other files that are not segments.
 pub(super) fn adopt_spare(disk: &dyn Disk, listing: &Listing, bytes: u64) -> io::Result<Option<Spare>> {
     let mut adopted = None;
     for name in &listing.spares {
         let file = disk.open(&path(name), false)?;
         let len = file.len()?;
-        if adopted.is_none() && (bytes.min(HASTY_SEGMENT_BYTES)..=bytes).contains(&len) {
+        if adopted.is_none() && (bytes.min(ON_DEMAND_SEGMENT_BYTES)..=bytes).contains(&len) {
             adopted = Some(Spare { name: name.clone(), file, bytes: len });
         } else {
             disk.remove(&path(name))?;
@@ -227,14 +227,14 @@ pub(super) fn adopt_spare(disk: &dyn Disk, listing: &Listing, bytes: u64) -> io:
 }
 
 /// Makes a file of zeros. Everything but its directory entry is durable when this function returns.
-fn fill(disk: &dyn Disk, bytes: u64, blank: Blank) -> io::Result<Spare> {
+fn fill(disk: &dyn Disk, bytes: u64, preallocation: Preallocation) -> io::Result<Spare> {
     let random = bellwether_base::env::random::rng().next_u64();
     let filling = path(&format!("{random:016x}{FILLING_SUFFIX}"));
     let name = format!("{random:016x}{SPARE_SUFFIX}");
     let file = disk.open(&filling, true)?;
-    let allocated = match blank {
-        Blank::Zeroed => None,
-        Blank::Allocated => Some(file.allocate(bytes)),
+    let allocated = match preallocation {
+        Preallocation::Zeroed => None,
+        Preallocation::Allocated => Some(file.allocate(bytes)),
     };
     let filled = match allocated {
         Some(Err(error)) if error.kind() == io::ErrorKind::Unsupported => write_zeros(&*file, bytes),
@@ -266,20 +266,20 @@ fn write_zeros(file: &dyn File, bytes: u64) -> io::Result<()> {
 /// Makes a spare if the slot is empty and the disk has room beyond the reserve. Without a spare the
 /// log continues with small segments, so a failure is only a warning. If the disk is really broken
 /// or full, the next append fails.
-pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve: u64, blank: Blank) {
+pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve: u64, preallocation: Preallocation) {
     if slot.lock().is_some() {
         return;
     }
     // The reserve is for operations that must work when writes are refused: deletes, votes, purges.
     let room = disk.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(reserve));
     let most =
-        (room / SPARE_SHARE / FILL_CHUNK_BYTES as u64 * FILL_CHUNK_BYTES as u64).max(HASTY_SEGMENT_BYTES);
+        (room / SPARE_SHARE / FILL_CHUNK_BYTES as u64 * FILL_CHUNK_BYTES as u64).max(ON_DEMAND_SEGMENT_BYTES);
     let bytes = bytes.min(most);
     if room < bytes {
         tracing::debug!("too little free space to prepare the next log segment");
         return;
     }
-    let made = fill(disk, bytes, blank).and_then(|spare| disk.sync_dir(DIRECTORY).map(|()| spare));
+    let made = fill(disk, bytes, preallocation).and_then(|spare| disk.sync_dir(DIRECTORY).map(|()| spare));
     match made {
         Ok(spare) => *slot.lock() = Some(spare),
         // This worker has outlived its log: the next log has removed the unfinished file, or will.
@@ -289,7 +289,7 @@ pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve:
 }
 
 /// The data at the beginning of a new segment.
-pub(super) struct Beginning<'a> {
+pub(super) struct SegmentStart<'a> {
     pub number: u64,
     pub checkpoint: &'a Checkpoint,
     pub previous_crc: u32,
@@ -300,18 +300,18 @@ pub(super) struct Beginning<'a> {
 pub(super) fn begin(
     disk: &dyn Disk,
     spare: &SpareSlot,
-    beginning: &Beginning<'_>,
+    beginning: &SegmentStart<'_>,
     segment_bytes: u64,
     frame_bytes: u64,
-) -> io::Result<Active> {
+) -> io::Result<ActiveSegment> {
     let overhead = format::SEGMENT_HEADER_BYTES + format::checkpoint_frame_bytes();
     let needed = overhead as u64 + frame_bytes;
     let ready = spare.lock().take_if(|spare| spare.bytes >= needed);
     let spare = match ready {
         Some(spare) => spare,
         None => {
-            let bytes = needed.max(segment_bytes.min(HASTY_SEGMENT_BYTES));
-            fill(disk, bytes, Blank::for_frames_of(frame_bytes))?
+            let bytes = needed.max(segment_bytes.min(ON_DEMAND_SEGMENT_BYTES));
+            fill(disk, bytes, Preallocation::for_frames_of(frame_bytes))?
         }
     };
     let header =
@@ -322,7 +322,7 @@ pub(super) fn begin(
     format::put_checkpoint(&mut frame, beginning.checkpoint);
     let crc = format::seal(&mut frame, header.epoch, start.len() as u64, beginning.previous_crc);
     start.extend_from_slice(&frame);
-    let mut active = Active {
+    let mut active = ActiveSegment {
         number: header.number,
         epoch: header.epoch,
         file: spare.file,

@@ -38,7 +38,7 @@ pub(super) struct LogBatch {
     pub after: Checkpoint,
     pub entries: u64,
     /// The highest index among the batch's entries.
-    pub top: Option<LogIndex>,
+    pub max_index: Option<LogIndex>,
 }
 
 pub(super) enum Work {
@@ -48,37 +48,37 @@ pub(super) enum Work {
     Nothing,
 }
 
-/// The place of a durable frame.
+/// The location of a durable frame.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FramePlace {
+pub(super) struct FrameLocation {
     pub segment: u64,
     pub offset: u64,
 }
 
-/// The places of the durable frames that may still hold entries, by frame number.
+/// The locations of the durable frames that may still hold entries, by frame number.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     first: u64,
-    places: VecDeque<FramePlace>,
+    locations: VecDeque<FrameLocation>,
 }
 
 impl Frames {
     /// The number of the next durable frame.
     pub fn end(&self) -> u64 {
-        self.first + self.places.len() as u64
+        self.first + self.locations.len() as u64
     }
 
-    pub fn push(&mut self, place: FramePlace) {
-        self.places.push_back(place);
+    pub fn push(&mut self, location: FrameLocation) {
+        self.locations.push_back(location);
     }
 
-    pub fn get(&self, frame: u64) -> Option<FramePlace> {
-        self.places.get(frame.checked_sub(self.first)? as usize).copied()
+    pub fn get(&self, frame: u64) -> Option<FrameLocation> {
+        self.locations.get(frame.checked_sub(self.first)? as usize).copied()
     }
 
     fn forget_before(&mut self, frame: u64) {
         let gone = frame.min(self.end()).saturating_sub(self.first);
-        self.places.drain(..gone as usize);
+        self.locations.drain(..gone as usize);
         self.first += gone;
     }
 }
@@ -180,7 +180,7 @@ impl LogState {
                 waiters: Vec::new(),
                 after: Checkpoint::default(),
                 entries: 0,
-                top: None,
+                max_index: None,
             });
         }
         let position = self.pending.len() - 1;
@@ -210,7 +210,7 @@ impl LogState {
     pub fn append(&mut self, entries: &mut Vec<Entry>, waiter: &mut Option<Flushed>) -> io::Result<()> {
         self.check()?;
         check_sizes(entries)?;
-        self.contents.check_run(entries.iter().map(|entry| entry.id))?;
+        self.contents.check_consecutive(entries.iter().map(|entry| entry.id))?;
         let position = self.open_batch();
         let frame = self.number_frame(position);
         for entry in entries.drain(..) {
@@ -225,7 +225,7 @@ impl LogState {
             self.contents.push(entry.id, slot);
             format::put_entry(&mut batch.buffer, entry.id, entry.kind, &entry.payload);
             batch.entries += 1;
-            batch.top = batch.top.max(Some(entry.id.index));
+            batch.max_index = batch.max_index.max(Some(entry.id.index));
             self.cache.push(entry);
         }
         self.close(position, waiter.take());
@@ -343,33 +343,33 @@ impl LogState {
         Work::Nothing
     }
 
-    /// Notes that a batch is durable, and adds all who wait for its frame to its waiters. Returns the numbers of
-    /// the segments that can be removed.
-    pub fn finish(&mut self, batch: &mut LogBatch, place: Option<FramePlace>) -> Vec<u64> {
+    /// Notes that a batch is durable, and adds the callbacks that wait for its frame to its waiters. Returns the
+    /// numbers of the segments that can be removed.
+    pub fn finish(&mut self, batch: &mut LogBatch, location: Option<FrameLocation>) -> Vec<u64> {
         self.busy_since = Some(Instant::now());
         if batch.buffer.capacity() <= MAX_RECYCLED_BYTES {
             self.recycled = std::mem::take(&mut batch.buffer);
         }
-        let Some(place) = place else { return Vec::new() };
+        let Some(location) = location else { return Vec::new() };
         // Votes and entries are one sequence, so a durable vote proves that everything before it is durable.
         assert_eq!(batch.frame, Some(self.frames.end()), "frames become durable in their order");
-        self.frames.push(place);
+        self.frames.push(location);
         let waiters = self.frame_waiters.extract_if(.., |(frame, _)| Some(*frame) == batch.frame);
         batch.waiters.extend(waiters.map(|(_, waiter)| waiter));
 
-        if let Some(segment) = self.segments.get_mut(&place.segment) {
-            segment.top = segment.top.max(batch.top);
+        if let Some(segment) = self.segments.get_mut(&location.segment) {
+            segment.max_index = segment.max_index.max(batch.max_index);
         }
         self.frames.forget_before(self.contents.first_frame().unwrap_or(self.next_frame));
         self.evict();
-        self.take_obsolete(place.segment, batch.after.purged)
+        self.take_obsolete(location.segment, batch.after.purged)
     }
 
     /// Forgets the segments before `active` that hold nothing after `purged`, and returns their numbers.
     fn take_obsolete(&mut self, active: u64, purged: Option<LogId>) -> Vec<u64> {
         let mut gone = Vec::new();
         while let Some((&number, segment)) = self.segments.first_key_value() {
-            if number == active || segment.top > purged.map(|id| id.index) {
+            if number == active || segment.max_index > purged.map(|id| id.index) {
                 break;
             }
             gone.push(number);

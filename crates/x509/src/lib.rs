@@ -37,7 +37,7 @@ pub fn names_hosts(certificate: &CertificateDer<'_>) -> bool {
     parse(certificate).is_ok_and(|it| it.subject_alternative_name().is_ok_and(|names| names.is_some()))
 }
 
-/// The certificate that this side shows. Fails unless the key belongs to the first one of `chain`.
+/// The certificate that this side presents. Fails unless the key belongs to the first one of `chain`.
 pub fn identity(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,

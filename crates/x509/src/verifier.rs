@@ -29,7 +29,7 @@ pub struct Verifier {
     servers: Arc<WebPkiServerVerifier>,
     clients: Arc<dyn ClientCertVerifier>,
     trusted: Vec<CertificateDer<'static>>,
-    /// Those of `trusted` that are declared to be no CA.
+    /// The certificates in `trusted` that are declared not to be a CA.
     pinned: Vec<CertificateDer<'static>>,
     revoked: Vec<CertificateRevocationListDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -66,12 +66,12 @@ impl Verifier {
     /// A trusted certificate that is declared to be no CA vouches only for itself. webpki would let it sign others.
     fn refuse_issued_by_pinned(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
         for pinned in &self.pinned {
             let pinned = parse(pinned)?;
-            let mut others = between.iter().chain([own]).filter(|it| !self.trusted.contains(it));
+            let mut others = intermediates.iter().chain([end_entity]).filter(|it| !self.trusted.contains(it));
             if others.any(|it| parse(it).is_ok_and(|it| self.has_signed(&pinned, &it))) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
@@ -79,7 +79,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Judges a certificate again if webpki has refused it only for its kind. Otherwise returns `refusal`.
+    /// Checks a certificate again if webpki has refused it only for its kind. Otherwise returns `refusal`.
     fn reconsider(
         &self,
         refusal: Error,
@@ -88,10 +88,11 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), Error> {
         let Error::InvalidCertificate(flaw) = &refusal else { return Err(refusal) };
-        let own = parse(certificate)?;
-        // Nobody has looked at the extensions of an old version, so it must have none.
-        let is_plain_v1 = own.version() == X509Version::V1 && own.extensions().is_empty();
-        // webpki finds that a certificate is a CA, or has no known issuer, after it has checked the critical extensions.
+        let end_entity = parse(certificate)?;
+        // webpki has not checked the extensions of an old version, so the certificate must have none.
+        let is_plain_v1 = end_entity.version() == X509Version::V1 && end_entity.extensions().is_empty();
+        // webpki finds that a certificate is a CA, or has no known issuer, after it has checked the critical
+        // extensions.
         let is_only_its_kind = match flaw {
             CertificateError::UnknownIssuer => self.trusted.contains(certificate),
             CertificateError::Other(cause) => match cause.0.downcast_ref() {
@@ -110,20 +111,20 @@ impl Verifier {
             let is_unconstrained =
                 |it: &X509Certificate<'_>| it.name_constraints().is_ok_and(|it| it.is_none());
             trusted == certificate
-                || parse(trusted).is_ok_and(|it| is_unconstrained(&it) && self.has_signed(&it, &own))
+                || parse(trusted).is_ok_and(|it| is_unconstrained(&it) && self.has_signed(&it, &end_entity))
         };
         if !self.trusted.iter().any(vouches) {
             return Err(refusal);
         }
 
         let now = now.as_secs().cast_signed();
-        let flaw = if now < own.validity().not_before.timestamp() {
+        let flaw = if now < end_entity.validity().not_before.timestamp() {
             CertificateError::NotValidYet
-        } else if now > own.validity().not_after.timestamp() {
+        } else if now > end_entity.validity().not_after.timestamp() {
             CertificateError::Expired
-        } else if !allows(&own, role) {
+        } else if !allows(&end_entity, role) {
             CertificateError::InvalidPurpose
-        } else if self.revoked.iter().any(|list| has_revoked(list, &own)) {
+        } else if self.revoked.iter().any(|list| has_revoked(list, &end_entity)) {
             CertificateError::Revoked
         } else {
             return Ok(());
@@ -165,17 +166,17 @@ fn has_revoked(list: &CertificateRevocationListDer<'_>, certificate: &X509Certif
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.refuse_issued_by_pinned(own, between)?;
-        self.servers.verify_server_cert(own, between, name, ocsp, now).or_else(|refusal| {
-            self.reconsider(refusal, own, Role::Server, now)?;
+        self.refuse_issued_by_pinned(end_entity, intermediates)?;
+        self.servers.verify_server_cert(end_entity, intermediates, name, ocsp, now).or_else(|refusal| {
+            self.reconsider(refusal, end_entity, Role::Server, now)?;
             // Version 1 has no place for the names of hosts.
-            let parsed = ParsedCertificate::try_from(own).map_err(|_| CertificateError::NotValidForName)?;
+            let parsed = ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, name)?;
             Ok(ServerCertVerified::assertion())
         })
@@ -211,13 +212,13 @@ impl ClientCertVerifier for Verifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.refuse_issued_by_pinned(own, between)?;
-        self.clients.verify_client_cert(own, between, now).or_else(|refusal| {
-            self.reconsider(refusal, own, Role::Client, now)?;
+        self.refuse_issued_by_pinned(end_entity, intermediates)?;
+        self.clients.verify_client_cert(end_entity, intermediates, now).or_else(|refusal| {
+            self.reconsider(refusal, end_entity, Role::Client, now)?;
             Ok(ClientCertVerified::assertion())
         })
     }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// The number of inputs in a normal test.
 const CASES: u32 = 300;
-/// The number of inputs between two looks at the clock.
+/// The number of inputs between checks of the clock.
 const BATCH: u32 = 1_000;
 /// The bytes of the script for one change of [`mutate`].
 const STEP_BYTES: usize = 6;
@@ -69,7 +69,7 @@ fn from_hex(text: &str) -> Vec<u8> {
     text.as_bytes().chunks(2).map(|pair| digit(&pair[0]) << 4 | digit(&pair[1])).collect()
 }
 
-/// Damages `image`. The script decides which bits, bytes and blocks change, and where the image is cut.
+/// Corrupts `image`. The script decides which bits, bytes and blocks change, and where the image is cut.
 pub fn mutate(image: &mut Vec<u8>, script: &[u8]) {
     for step in script.chunks_exact(STEP_BYTES) {
         if image.is_empty() {
@@ -93,7 +93,8 @@ pub fn mutate(image: &mut Vec<u8>, script: &[u8]) {
     }
 }
 
-/// Joins pieces of text. Each byte of the script selects a piece, and 255 means that the next byte is a letter.
+/// Builds a string from pieces. Each byte of the script selects a piece, and 255 means that the next byte is a
+/// letter.
 pub fn text_of(pieces: &[&str], script: &[u8]) -> String {
     let mut text = String::new();
     let mut script = script.iter();

@@ -10,16 +10,16 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
-use crate::harm::{Harm, When, knows_later_start, member_of};
+use crate::harm::{DiskFault, CopyCondition, knows_later_boot, member_of};
 use crate::lab::Lab;
 use crate::machine::Machine;
-use crate::plan::{Fault, Plan, PowerCut, Sleep, Whom, ms};
+use crate::plan::{Fault, Plan, PowerCut, Sleep, Target, ms};
 use crate::tally::Tally;
 use crate::trace;
 
 pub(crate) const PORT: u16 = 4000;
 /// The time after which a supervisor starts a node again that has ended with an error.
-pub(crate) const SUPERVISOR_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The host on which a copy of a node's directory may run.
 const CLONE_HOST: &str = "clone";
 /// Limit of the operations that a disk still does after its crash was decided: several batches.
@@ -28,14 +28,14 @@ const MAX_LAST_OPERATIONS: u64 = 24;
 /// is gone.
 const SHORTEST_OUTAGE: Duration = Duration::from_millis(20);
 /// The time after which the power is cut in any case, because an idle disk does no operations.
-pub(crate) const MAX_AGONY: Duration = Duration::from_millis(300);
-/// This time for a node that joins. A leader needs about as long until it begins to fill the node.
-const JOIN_AGONY_MS: std::ops::Range<u64> = 1..150;
+pub(crate) const MAX_CRASH_DELAY: Duration = Duration::from_millis(300);
+/// The corresponding delay for a joining node. A leader takes about as long to start catching the node up.
+const JOIN_CRASH_DELAY_MS: std::ops::Range<u64> = 1..150;
 /// The time for which a node that joins is down.
 const JOIN_OUTAGE_MS: std::ops::Range<u64> = 1..1000;
 /// The probability that another node goes down at the same time, ...
 const SECOND_OUTAGE: f64 = 0.3;
-/// ... and for how long: often until the new node has been filled.
+/// ... and for how long: often until the new node has caught up.
 const SECOND_OUTAGE_MS: std::ops::Range<u64> = 500..4000;
 /// The time by which a message may always be late, because of the scheduler.
 const MIN_JITTER: Duration = Duration::from_millis(4);
@@ -69,7 +69,7 @@ enum Power {
 
 /// A machine whose power is cut after its disk has done a given number of operations.
 #[derive(Clone, Copy)]
-struct Doom {
+struct PendingCrash {
     /// The time at which the power is cut in any case.
     at_latest: Duration,
     /// True if the disk is lost, too.
@@ -83,7 +83,7 @@ pub struct Cluster<'a> {
     machines: Vec<Rc<Machine>>,
     power: Vec<Power>,
     rng: SmallRng,
-    dooms: Vec<Option<Doom>>,
+    pending_crashes: Vec<Option<PendingCrash>>,
     /// The time at which each sleeping node continues, and whether its clock continued.
     sleepers: Vec<Option<(Duration, bool)>>,
     lab: Rc<Lab>,
@@ -115,7 +115,7 @@ impl<'a> Cluster<'a> {
             machines,
             power: vec![Power::On; nodes],
             rng: SmallRng::seed_from_u64(plan.seed ^ DISK_SALT),
-            dooms: vec![None; nodes],
+            pending_crashes: vec![None; nodes],
             sleepers: vec![None; nodes],
             lab,
             returns_at: vec![None; nodes],
@@ -123,59 +123,59 @@ impl<'a> Cluster<'a> {
             tally: tally.clone(),
         };
         if let Some(PowerCut { node, after_operations, wipe, down_for }) = plan.power_cut {
-            let doom = Doom { at_latest: Duration::MAX, wipe, down_for: Some(down_for) };
-            cluster.doom(node, after_operations, doom);
+            let pending = PendingCrash { at_latest: Duration::MAX, wipe, down_for: Some(down_for) };
+            cluster.schedule_crash(node, after_operations, pending);
         }
         cluster
     }
 
-    pub fn strike(&mut self, fault: Fault) {
+    pub fn inject(&mut self, fault: Fault) {
         trace::event(|| format!("FAULT {fault:?}"));
         match fault {
-            Fault::Partition(whom) => self.cut_off(whom, "partition", |sim, a, b| sim.partition(a, b)),
-            Fault::Mute(whom) => self.cut_off(whom, "mute", |sim, a, b| sim.partition_oneway(a, b)),
-            Fault::Hold(whom) => self.cut_off(whom, "hold", |sim, a, b| sim.hold(a, b)),
-            Fault::Deaf(whom) => self.cut_off(whom, "deaf", |sim, a, b| sim.partition_oneway(b, a)),
-            Fault::Cut(whom, other) => self.cut_pair(whom, other),
-            Fault::Spoil(whom, spoilt) => self.each_running(whom, "spoil", |me, node| {
-                me.lab.spoil(node, spoilt);
+            Fault::Partition(target) => self.cut_off(target, "partition", |sim, a, b| sim.partition(a, b)),
+            Fault::Mute(target) => self.cut_off(target, "mute", |sim, a, b| sim.partition_oneway(a, b)),
+            Fault::Hold(target) => self.cut_off(target, "hold", |sim, a, b| sim.hold(a, b)),
+            Fault::Deaf(target) => self.cut_off(target, "deaf", |sim, a, b| sim.partition_oneway(b, a)),
+            Fault::Cut(target, other) => self.cut_pair(target, other),
+            Fault::DegradeLinks(target, message_faults) => self.each_running(target, "spoil", |me, node| {
+                me.lab.degrade(node, message_faults);
             }),
             Fault::Heal => {
                 self.tally.add("heal");
                 self.heal();
             }
-            Fault::Pause(whom, sleep) => {
+            Fault::Pause(target, sleep) => {
                 let kind = if sleep.clock_goes_on { "pause" } else { "suspend" };
-                self.each_running(whom, kind, |me, node| me.pause(node, sleep));
+                self.each_running(target, kind, |me, node| me.pause(node, sleep));
             }
-            Fault::Crash(whom) => self.each_running(whom, "crash", |me, node| me.crash_soon(node, false)),
-            Fault::Wipe(whom) => self.each_running(whom, "wipe", |me, node| me.crash_soon(node, true)),
-            Fault::Stop(whom) => self.each_running(whom, "stop", Self::terminate),
-            Fault::Upgrade(whom) => {
-                for node in self.targets(whom) {
+            Fault::Crash(target) => self.each_running(target, "crash", |me, node| me.crash_soon(node, false)),
+            Fault::Wipe(target) => self.each_running(target, "wipe", |me, node| me.crash_soon(node, true)),
+            Fault::Stop(target) => self.each_running(target, "stop", Self::terminate),
+            Fault::Upgrade(target) => {
+                for node in self.targets(target) {
                     self.machines[node].is_older.set(false);
                 }
-                self.each_running(whom, "upgrade", Self::terminate);
+                self.each_running(target, "upgrade", Self::terminate);
             }
             Fault::Restart => self.restart(),
-            Fault::Lie(whom) => self.each_running(whom, "lie", |me, node| {
+            Fault::Lie(target) => self.each_running(target, "lie", |me, node| {
                 me.machines[node].disk.borrow().ignore_syncs(true);
             }),
-            Fault::Skew(whom, ms) => {
-                self.each_running(whom, "skew", |me, node| me.machines[node].clock.set_skew_ms(ms));
+            Fault::Skew(target, ms) => {
+                self.each_running(target, "skew", |me, node| me.machines[node].clock.set_skew_ms(ms));
             }
             Fault::Rot(node, files) => {
-                let has_struck = files.rot(&self.machines[node].disk.borrow(), &mut self.rng);
-                let kind = if files.harm() == Harm::Table { "table rotted" } else { "other file rotted" };
-                self.note_harm(node, files.harm(), has_struck.then_some(kind));
+                let was_injected = files.rot(&self.machines[node].disk.borrow(), &mut self.rng);
+                let kind = if files.harm() == DiskFault::Database { "database rotted" } else { "other file rotted" };
+                self.note_disk_fault(node, files.harm(), was_injected.then_some(kind));
             }
             Fault::FailRead(node, files) => {
-                let has_struck = files.fail_read(&self.machines[node].disk.borrow(), &mut self.rng);
-                self.note_harm(node, files.harm(), has_struck.then_some("read failed"));
+                let was_injected = files.fail_read(&self.machines[node].disk.borrow(), &mut self.rng);
+                self.note_disk_fault(node, files.harm(), was_injected.then_some("read failed"));
             }
             Fault::Delete(node) => {
                 self.machines[node].disk.borrow().delete_all();
-                self.note_harm(node, Harm::Directory, Some("directory deleted"));
+                self.note_disk_fault(node, DiskFault::Directory, Some("directory deleted"));
             }
             Fault::Copy(node) => {
                 // A node serves local reads from a directory that was stopped cleanly before it asks anybody.
@@ -187,36 +187,36 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// `kind` is `None` if the fault has found nothing to strike.
-    fn note_harm(&self, node: usize, harm: Harm, kind: Option<&'static str>) {
+    /// `kind` is `None` if the fault found no target.
+    fn note_disk_fault(&self, node: usize, harm: DiskFault, kind: Option<&'static str>) {
         let Some(kind) = kind else { return };
         self.tally.add(kind);
-        // Only a member can ask for a table. Any other node cannot tell what its own had, and refuses it.
+        // Only a member can fetch a new database. Any other node cannot tell what its own contained, and rejects it.
         let harm = if member_of(&self.machines[node].disk.borrow()).is_some() {
             harm
         } else {
-            harm.max(Harm::Directory)
+            harm.max(DiskFault::Directory)
         };
         self.machines[node].harm.update(|known| known.max(harm));
     }
 
     /// A disk with the copy of this node's directory, if there is one that may be used now.
-    fn usable_copy(&self, node: usize, when: When) -> Option<FakeDisk> {
+    fn usable_copy(&self, node: usize, when: CopyCondition) -> Option<FakeDisk> {
         let copy = self.copy.as_ref()?;
         let mut others = self.machines.iter().filter(|machine| machine.node != node);
-        let is_known = others.all(|machine| knows_later_start(&machine.disk.borrow(), copy));
-        (is_known || when == When::Always).then(|| copy.copy())
+        let is_known = others.all(|machine| knows_later_boot(&machine.disk.borrow(), copy));
+        (is_known || when == CopyCondition::Always).then(|| copy.copy())
     }
 
-    fn roll_back(&mut self, node: usize, when: When) {
+    fn roll_back(&mut self, node: usize, when: CopyCondition) {
         let Some(copy) = self.usable_copy(node, when) else { return };
         self.crash(node, false);
         self.machines[node].change_disk(copy);
-        self.note_harm(node, Harm::RolledBack, Some("rolled back"));
+        self.note_disk_fault(node, DiskFault::RolledBack, Some("rolled back"));
         self.returns_at[node] = Some(self.sim.elapsed() + SHORTEST_OUTAGE);
     }
 
-    fn start_clone(&mut self, node: usize, when: When) {
+    fn start_clone(&mut self, node: usize, when: CopyCondition) {
         let Some(copy) = self.usable_copy(node, when) else { return };
         self.tally.add("cloned");
         let machine = self.machines[node].clone();
@@ -224,7 +224,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Starts each node again that has ended with an error, as systemd and Kubernetes do. An operator steps in if a
-    /// harmed directory is refused again and again.
+    /// faulty directory is rejected repeatedly.
     fn supervise(&mut self) {
         for node in 0..self.nodes() {
             let machine = self.machines[node].clone();
@@ -234,10 +234,10 @@ impl<'a> Cluster<'a> {
             machine.disk.borrow().kill();
             self.sim.crash(host(node));
             (self.power[node], self.sleepers[node]) = (Power::Off, None);
-            self.returns_at[node] = Some(self.sim.elapsed() + SUPERVISOR_PAUSE);
+            self.returns_at[node] = Some(self.sim.elapsed() + RESTART_DELAY);
 
-            machine.ends.update(|ends| ends + 1);
-            if machine.harm.get().needs_operator(machine.ends.get(), &why) {
+            machine.exits.update(|exits| exits + 1);
+            if machine.harm.get().needs_operator(machine.exits.get(), &why) {
                 trace::event(|| format!("the operator moves the directory of {} aside", host(node)));
                 self.tally.add("moved aside");
                 machine.lose_disk();
@@ -249,32 +249,32 @@ impl<'a> Cluster<'a> {
         self.machines.len()
     }
 
-    fn targets(&self, whom: Whom) -> Vec<usize> {
+    fn targets(&self, target: Target) -> Vec<usize> {
         let leader =
             trace::leaders().last.and_then(|name| (0..self.nodes()).find(|node| host(*node) == name));
-        match whom {
-            Whom::Node(node) => vec![node],
-            Whom::Leader => leader.into_iter().collect(),
-            Whom::Follower(pick) => {
+        match target {
+            Target::Node(node) => vec![node],
+            Target::Leader => leader.into_iter().collect(),
+            Target::Follower(pick) => {
                 let others: Vec<usize> = (0..self.nodes()).filter(|node| Some(*node) != leader).collect();
                 vec![others[pick % others.len()]]
             }
-            Whom::All => (0..self.nodes()).collect(),
+            Target::All => (0..self.nodes()).collect(),
         }
     }
 
-    fn each_running(&mut self, whom: Whom, kind: &'static str, strike: impl Fn(&mut Self, usize)) {
-        for node in self.targets(whom) {
+    fn each_running(&mut self, target: Target, kind: &'static str, inject: impl Fn(&mut Self, usize)) {
+        for node in self.targets(target) {
             if self.power[node] != Power::Off {
                 self.tally.add(kind);
-                strike(self, node);
+                inject(self, node);
             }
         }
     }
 
-    fn cut_off(&mut self, whom: Whom, kind: &'static str, cut: impl Fn(&Sim<'a>, &str, &str)) {
-        let struck = self.targets(whom);
-        for node in &struck {
+    fn cut_off(&mut self, target: Target, kind: &'static str, cut: impl Fn(&Sim<'a>, &str, &str)) {
+        let nodes = self.targets(target);
+        for node in &nodes {
             self.tally.add(kind);
             for other in (0..self.nodes()).filter(|other| other != node) {
                 cut(&self.sim, &host(*node), &host(other));
@@ -284,8 +284,8 @@ impl<'a> Cluster<'a> {
 
     /// Cuts the connection between two nodes. `other` selects one of the nodes that the fault does not
     /// target.
-    fn cut_pair(&mut self, whom: Whom, other: usize) {
-        for node in self.targets(whom) {
+    fn cut_pair(&mut self, target: Target, other: usize) {
+        for node in self.targets(target) {
             let others: Vec<usize> = (0..self.nodes()).filter(|other| *other != node).collect();
             self.tally.add("cut");
             self.sim.partition(host(node), host(others[other % others.len()]));
@@ -324,25 +324,25 @@ impl<'a> Cluster<'a> {
     /// already written and synced, and the power must also fail in the middle of a batch.
     fn crash_soon(&mut self, node: usize, wipe: bool) {
         // An earlier fault may have decided that the disk is lost.
-        let wipe = wipe || self.dooms[node].is_some_and(|doom| doom.wipe);
+        let wipe = wipe || self.pending_crashes[node].is_some_and(|pending| pending.wipe);
         let operations = self.rng.random_range(0..MAX_LAST_OPERATIONS);
-        let at_latest = self.sim.elapsed() + MAX_AGONY;
+        let at_latest = self.sim.elapsed() + MAX_CRASH_DELAY;
         match operations {
             0 => self.crash(node, wipe),
-            _ => self.doom(node, operations, Doom { at_latest, wipe, down_for: None }),
+            _ => self.schedule_crash(node, operations, PendingCrash { at_latest, wipe, down_for: None }),
         }
     }
 
-    /// Cuts the power of each node that a leader has just accepted as a new member, before the node is filled
-    /// or in the middle of that. The node starts again by itself.
+    /// Cuts the power of each node that a leader has just accepted as a new member, before or while the node catches
+    /// up. The node starts again by itself.
     pub fn interrupt_joins(&mut self) {
         for name in trace::take_joining() {
             let joining = (0..self.nodes()).find(|node| host(*node) == name);
-            let Some(node) = joining.filter(|node| self.dooms[*node].is_none()) else { continue };
+            let Some(node) = joining.filter(|node| self.pending_crashes[*node].is_none()) else { continue };
             self.tally.add("join interrupted");
             self.interrupt(node, JOIN_OUTAGE_MS);
             let other = self.rng.random_range(0..self.nodes());
-            let may_fall = self.power[other] == Power::On && self.dooms[other].is_none();
+            let may_fall = self.power[other] == Power::On && self.pending_crashes[other].is_none();
             if may_fall && self.rng.random_bool(SECOND_OUTAGE) {
                 self.tally.add("crash");
                 self.interrupt(other, SECOND_OUTAGE_MS);
@@ -353,14 +353,14 @@ impl<'a> Cluster<'a> {
     /// Cuts the power of a node soon, for a time within `outage_ms`.
     fn interrupt(&mut self, node: usize, outage_ms: std::ops::Range<u64>) {
         let operations = self.rng.random_range(1..MAX_LAST_OPERATIONS);
-        let at_latest = self.sim.elapsed() + ms(self.rng.random_range(JOIN_AGONY_MS));
+        let at_latest = self.sim.elapsed() + ms(self.rng.random_range(JOIN_CRASH_DELAY_MS));
         let down_for = Some(ms(self.rng.random_range(outage_ms)));
-        self.doom(node, operations, Doom { at_latest, wipe: false, down_for });
+        self.schedule_crash(node, operations, PendingCrash { at_latest, wipe: false, down_for });
     }
 
-    fn doom(&mut self, node: usize, operations: u64, doom: Doom) {
+    fn schedule_crash(&mut self, node: usize, operations: u64, pending: PendingCrash) {
         self.machines[node].disk.borrow().stop_after(operations);
-        self.dooms[node] = Some(doom);
+        self.pending_crashes[node] = Some(pending);
     }
 
     /// Cuts the power. The disk stops first, so that nothing is written while the process is dropped.
@@ -369,7 +369,7 @@ impl<'a> Cluster<'a> {
         machine.disk.borrow().crash(&mut self.rng);
         self.sim.crash(host(node));
         self.sleepers[node] = None;
-        self.dooms[node] = None;
+        self.pending_crashes[node] = None;
         self.power[node] = Power::Off;
         if wipe {
             machine.lose_disk();
@@ -384,9 +384,9 @@ impl<'a> Cluster<'a> {
     /// Starts all nodes that are down, and those that ended because they were told to.
     pub fn restart(&mut self) {
         for node in 0..self.nodes() {
-            if let Some(doom) = &mut self.dooms[node] {
+            if let Some(pending) = &mut self.pending_crashes[node] {
                 // The crash was decided before this call.
-                doom.down_for.get_or_insert(SHORTEST_OUTAGE);
+                pending.down_for.get_or_insert(SHORTEST_OUTAGE);
             }
             self.start(node);
         }
@@ -421,13 +421,13 @@ impl<'a> Cluster<'a> {
     fn cut_power_if_due(&mut self) {
         let now = self.sim.elapsed();
         for node in 0..self.nodes() {
-            let Some(doom) = self.dooms[node] else { continue };
+            let Some(pending) = self.pending_crashes[node] else { continue };
             let stopped = self.machines[node].disk.borrow().stopped();
-            if stopped || doom.at_latest <= now {
+            if stopped || pending.at_latest <= now {
                 trace::event(|| format!("the power of {} goes", host(node)));
                 self.tally.add(if stopped { "power cut at a step" } else { "power cut between steps" });
-                self.crash(node, doom.wipe);
-                self.returns_at[node] = doom.down_for.map(|down_for| now + down_for);
+                self.crash(node, pending.wipe);
+                self.returns_at[node] = pending.down_for.map(|down_for| now + down_for);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Leads the clients of [`bellwether_testkit::coordination`] to the simulated nodes.
+//! Connects the clients of [`bellwether_testkit::coordination`] to the simulated nodes.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Judges reads that are not linearizable.
+//! Checks reads that are not linearizable.
 //!
-//! The checker in `crates/checker` judges linearizable histories. All other reads guarantee less. This module
-//! judges them by the revisions in the replies:
+//! The checker in `crates/checker` checks linearizable histories. All other reads guarantee less. This module checks
+//! them by the revisions in the replies:
 //!
 //! - A change is a fact: its revision, key and value are the same in the replies of all nodes.
 //! - The revision of a node's store never goes back, even across a restart.
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The value that a read found, and the revision of the key's last change. `None` if the key does not exist.
 pub type Found = Option<(u64, u64)>;
 
-/// Limit of broken promises of each kind in the output. One is enough to fail.
-const MAX_TOLD: usize = 3;
+/// Limit of violations of each kind in the output. One is enough to fail.
+const MAX_REPORTED: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
@@ -32,11 +32,11 @@ struct Claim {
     at_least: u64,
     /// True if the read must not have seen any later change.
     exact: bool,
-    told_by: String,
+    source: String,
 }
 
 #[derive(Default)]
-struct Known {
+struct Observations {
     changes: BTreeMap<u64, Change>,
     /// Keys with a delete whose revision is unknown.
     perhaps_deleted: BTreeSet<String>,
@@ -45,7 +45,7 @@ struct Known {
 }
 
 pub struct Facts {
-    known: RefCell<Known>,
+    known: RefCell<Observations>,
     /// The highest revision that each node's store is known to have reached.
     shown: RefCell<Vec<u64>>,
 }
@@ -78,9 +78,9 @@ impl Facts {
 
     /// Notes that a local read showed the node's store at `revision`. The node had shown `before` when the
     /// read began.
-    pub fn note_local_read(&self, node: usize, before: u64, revision: u64, told_by: &str) {
+    pub fn note_local_read(&self, node: usize, before: u64, revision: u64, source: &str) {
         if revision < before {
-            let why = format!("{told_by} showed revision {revision}, after the node had shown {before}");
+            let why = format!("{source} showed revision {revision}, after the node had shown {before}");
             self.known.borrow_mut().contradictions.push(why);
         }
         self.note_shown(node, revision);
@@ -102,13 +102,13 @@ impl Facts {
     }
 
     /// Notes a read that must have seen everything up to `at_least`.
-    pub fn saw_at_least(&self, at_least: u64, key: &str, found: Found, told_by: String) {
-        self.claim(Claim { key: key.to_owned(), found, at_least, exact: false, told_by });
+    pub fn saw_at_least(&self, at_least: u64, key: &str, found: Found, source: String) {
+        self.claim(Claim { key: key.to_owned(), found, at_least, exact: false, source });
     }
 
     /// Notes a read of the state at exactly this revision.
-    pub fn saw_at(&self, revision: u64, key: &str, found: Found, told_by: String) {
-        self.claim(Claim { key: key.to_owned(), found, at_least: revision, exact: true, told_by });
+    pub fn saw_at(&self, revision: u64, key: &str, found: Found, source: String) {
+        self.claim(Claim { key: key.to_owned(), found, at_least: revision, exact: true, source });
     }
 
     fn claim(&self, claim: Claim) {
@@ -118,19 +118,19 @@ impl Facts {
         self.known.borrow_mut().claims.push(claim);
     }
 
-    /// The broken promises, as text.
+    /// A description of each violation.
     pub fn verdict(&self) -> Vec<String> {
         let known = self.known.borrow();
         let broken = known.claims.iter().filter_map(|claim| known.broken(claim));
-        known.contradictions.iter().take(MAX_TOLD).cloned().chain(broken.take(MAX_TOLD)).collect()
+        known.contradictions.iter().take(MAX_REPORTED).cloned().chain(broken.take(MAX_REPORTED)).collect()
     }
 }
 
-impl Known {
+impl Observations {
     fn broken(&self, claim: &Claim) -> Option<String> {
-        let Claim { key, found, at_least, exact, told_by } = claim;
+        let Claim { key, found, at_least, exact, source } = claim;
         let last = self.changes.range(..=at_least).rev().find(|(_, change)| change.key == *key);
-        let said = || format!("{key}, {told_by}, showed {found:?}");
+        let said = || format!("{key}, {source}, showed {found:?}");
         match (found, last) {
             (Some((_, revision)), _) if *exact && revision > at_least => {
                 Some(format!("{} although revision {at_least} was asked for", said()))
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn judged(claim: impl FnOnce(&Facts), passes: bool) {
+    fn check_claim(claim: impl FnOnce(&Facts), passes: bool) {
         let facts = facts();
         claim(&facts);
         assert_eq!(facts.verdict().is_empty(), passes, "{:?}", facts.verdict());
@@ -183,40 +183,40 @@ mod tests {
 
     #[test]
     fn a_read_shows_what_was_reached_or_later() {
-        judged(at_least(3, Some((10, 2))), true);
-        judged(at_least(3, Some((12, 4))), true);
-        judged(at_least(4, Some((10, 2))), false);
-        judged(at_least(4, None), true);
-        judged(at_least(6, Some((12, 4))), false);
+        check_claim(at_least(3, Some((10, 2))), true);
+        check_claim(at_least(3, Some((12, 4))), true);
+        check_claim(at_least(4, Some((10, 2))), false);
+        check_claim(at_least(4, None), true);
+        check_claim(at_least(6, Some((12, 4))), false);
     }
 
     #[test]
     fn a_node_does_not_go_back_in_time() {
-        judged(|facts| facts.note_local_read(0, 4, 4, "a test"), true);
-        judged(|facts| facts.note_local_read(0, 4, 3, "a test"), false);
+        check_claim(|facts| facts.note_local_read(0, 4, 4, "a test"), true);
+        check_claim(|facts| facts.note_local_read(0, 4, 3, "a test"), false);
     }
 
     #[test]
     fn a_read_at_a_revision_shows_exactly_that() {
-        judged(exactly(3, Some((10, 2))), true);
-        judged(exactly(3, Some((12, 4))), false);
-        judged(exactly(5, Some((10, 2))), false);
-        judged(exactly(5, None), false);
-        judged(exactly(6, None), true);
-        judged(exactly(1, None), true);
+        check_claim(exactly(3, Some((10, 2))), true);
+        check_claim(exactly(3, Some((12, 4))), false);
+        check_claim(exactly(5, Some((10, 2))), false);
+        check_claim(exactly(5, None), false);
+        check_claim(exactly(6, None), true);
+        check_claim(exactly(1, None), true);
     }
 
     #[test]
     fn a_revision_is_one_change() {
-        judged(|facts| facts.note_change(3, "b", Some(11)), true);
-        judged(|facts| facts.note_change(3, "b", Some(12)), false);
-        judged(|facts| facts.note_change(6, "a", Some(1)), false);
+        check_claim(|facts| facts.note_change(3, "b", Some(11)), true);
+        check_claim(|facts| facts.note_change(3, "b", Some(12)), false);
+        check_claim(|facts| facts.note_change(6, "a", Some(1)), false);
     }
 
     #[test]
     fn a_delete_that_nobody_answered_explains_an_absence() {
-        judged(|facts| facts.saw_at_least(3, "b", None, String::new()), false);
-        judged(
+        check_claim(|facts| facts.saw_at_least(3, "b", None, String::new()), false);
+        check_claim(
             |facts| {
                 facts.note_perhaps_deleted("b");
                 facts.saw_at_least(3, "b", None, String::new());

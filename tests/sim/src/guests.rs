@@ -1,9 +1,9 @@
 //! A user whose permission to write comes and goes while nodes fail.
 //!
-//! Every member judges each write independently, at the write's position in the log. If two members came to
-//! different verdicts, their states would differ, which the [`judge`](crate::judge) notices. This module
-//! looks for another error: a write that succeeded although the permission was revoked before the write
-//! began. Each round uses a new key, because a grant without a reply may still take effect later.
+//! Every member authorizes each write independently, at the write's position in the log. If two members came to
+//! different verdicts, their states would differ, which the [`judge`](crate::judge) notices. This module looks for
+//! another error: a write that succeeded although the permission was revoked before the write began. Each round uses
+//! a new key, because a grant without a reply may still take effect later.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -22,14 +22,14 @@ use crate::tally::Tally;
 use crate::trace;
 use crate::workload::Workload;
 
-/// The time at which the cluster has certainly been founded.
+/// The time at which the cluster has certainly been bootstrapped.
 const BEGIN: Duration = Duration::from_millis(2500);
 const TIMEOUT: Duration = Duration::from_millis(2500);
 const MAX_PAUSE_MS: u64 = 300;
 /// Separates these random numbers from all others with the same seed.
 const SALT: u64 = 0x6e57_5000;
 /// The requests that create the users, in order. Each one may be sent twice.
-const FOUNDING: [(&str, &str); 7] = [
+const SETUP_REQUESTS: [(&str, &str); 7] = [
     ("user/add", r#"{"name":"root","password":"root"}"#),
     ("user/grant", r#"{"user":"root","role":"root"}"#),
     ("role/add", r#"{"name":"guest"}"#),
@@ -72,7 +72,7 @@ impl Guests {
     pub async fn host(self: Rc<Self>) {
         let mut rng = self.rng(1);
         tokio::time::sleep(BEGIN).await;
-        for (path, body) in FOUNDING {
+        for (path, body) in SETUP_REQUESTS {
             while !self.workload.is_stopped() && !self.change(&mut rng, path, body).await {}
         }
         while !self.workload.is_stopped() {

@@ -1,8 +1,8 @@
-//! Things that happen to a data directory behind the back of its node: flipped bits, failed reads, deletion, and copies
-//! that are put back or started elsewhere.
+//! Faults of a data directory that happen without its node's knowledge: flipped bits, failed reads, deletion, and
+//! copies that are put back or started elsewhere.
 //!
-//! A node may end because of them, and its supervisor then starts it again. If it ends again and again, an operator
-//! moves the directory aside, as the node's message advises. A member's damaged table must never need that.
+//! A node may exit because of them, and its supervisor then restarts it. If it exits repeatedly, an operator moves
+//! the directory aside, as the node's message advises. A member's corrupt database must never need that.
 
 use bellwether_base::env::Disk;
 use bellwether_base::env::fake_disk::FakeDisk;
@@ -11,23 +11,24 @@ use prost::Message;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-const TABLE: &str = "state.redb";
+const DATABASE_FILE: &str = "state.redb";
 /// The header of `identity` and `peers`.
 const HEADER_BYTES: usize = 20;
-/// The flips of one fault in the table. Most of its bytes are in pages that are no longer in use.
-const TABLE_FLIPS: usize = 8;
-/// The share of the table's digits that [`Files::Values`] changes.
+/// The flips of one fault in the database. Most of its bytes are in pages that are no longer in use.
+const DATABASE_FLIPS: usize = 8;
+/// The share of the database's digits that [`Files::Values`] changes.
 const DIGITS_FLIPPED: f64 = 0.02;
-/// The end of a segment that never rots. No node can tell a damaged last frame from a torn one.
+/// The bytes at the end of a segment that are never corrupted. No node can tell a corrupt last frame from a torn
+/// one.
 const SPARED_LOG_BYTES: usize = 1024;
-/// The ends of a node after which the operator acts.
-const ENDS_UNTIL_OPERATOR: u32 = 5;
+/// The number of exits of a node after which the operator acts.
+const EXITS_UNTIL_OPERATOR: u32 = 5;
 
-/// The files that a fault strikes.
+/// The files that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
-    Table,
-    /// Only the digits of keys and values in the table, which stay digits. No parser stumbles over that.
+    Database,
+    /// Only the digits of keys and values in the database, which stay digits. No parser detects such a change.
     Values,
     /// The checkpoint of the index.
     Index,
@@ -41,7 +42,7 @@ impl Files {
     /// One of these files that exists and has contents.
     fn pick(self, disk: &FakeDisk, rng: &mut SmallRng) -> Option<(String, Vec<u8>)> {
         let paths: Vec<String> = match self {
-            Self::Table | Self::Values => vec![TABLE.to_owned()],
+            Self::Database | Self::Values => vec![DATABASE_FILE.to_owned()],
             Self::Index => vec!["state.index".to_owned()],
             Self::Log => disk.list("log").ok()?.iter().map(|name| format!("log/{name}")).collect(),
             Self::Small => ["identity", "peers", "addresses"].map(str::to_owned).to_vec(),
@@ -65,7 +66,7 @@ impl Files {
                 .into_iter()
                 .filter(|at| bytes[*at].is_ascii_digit() && rng.random_bool(DIGITS_FLIPPED))
                 .collect(),
-            Self::Table => (0..TABLE_FLIPS).map(|_| written[rng.random_range(0..written.len())]).collect(),
+            Self::Database => (0..DATABASE_FLIPS).map(|_| written[rng.random_range(0..written.len())]).collect(),
             Self::Index | Self::Log | Self::Small => vec![rng.random_range(0..end)],
         };
 
@@ -81,51 +82,52 @@ impl Files {
         self.pick(disk, rng).is_some_and(|(path, _)| disk.fail_next_read(&path).is_ok())
     }
 
-    pub fn harm(self) -> Harm {
+    pub fn harm(self) -> DiskFault {
         match self {
-            Self::Table | Self::Values | Self::Index => Harm::Table,
-            Self::Log | Self::Small => Harm::Directory,
+            Self::Database | Self::Values | Self::Index => DiskFault::Database,
+            Self::Log | Self::Small => DiskFault::Directory,
         }
     }
 }
 
-/// The worst that has happened to a directory, in ascending order.
+/// The worst fault that a directory has suffered, in ascending order of severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Harm {
+pub enum DiskFault {
     #[default]
     None,
-    Table,
+    Database,
     Directory,
     RolledBack,
 }
 
-impl Harm {
+impl DiskFault {
     /// Whether a node on such a directory may end with this message.
     pub fn explains(self, why: &str) -> bool {
         match self {
             Self::None => false,
-            Self::Table => lacks_sound_member(why),
+            Self::Database => lacks_healthy_member(why),
             Self::Directory => !why.contains("this directory is a copy"),
             Self::RolledBack => true,
         }
     }
 
-    /// Whether the operator moves the directory aside, after its node has ended so often, at last with this message.
-    pub fn needs_operator(self, ends: u32, why: &str) -> bool {
-        self >= Self::Directory && ends >= ENDS_UNTIL_OPERATOR && !lacks_sound_member(why)
+    /// Whether the operator moves the directory aside, after its node has exited this many times, most recently with
+    /// this message.
+    pub fn needs_operator(self, exits: u32, why: &str) -> bool {
+        self >= Self::Directory && exits >= EXITS_UNTIL_OPERATOR && !lacks_healthy_member(why)
     }
 }
 
-fn lacks_sound_member(why: &str) -> bool {
+fn lacks_healthy_member(why: &str) -> bool {
     why.contains("no member has sent a sound table")
 }
 
 /// The condition under which a copy of a directory is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
-    /// Only if all other nodes know of a later start. Then any majority can tell that it is a copy.
-    AllKnowBetter,
-    /// The plan itself sees to it that some member can tell.
+pub enum CopyCondition {
+    /// Only if all other nodes know of a later boot. Then any majority can tell that it is a copy.
+    AllSawLaterBoot,
+    /// The plan itself ensures that some member can detect the copy.
     Always,
 }
 
@@ -138,8 +140,8 @@ pub fn member_of(disk: &FakeDisk) -> Option<u64> {
     read::<Identity>(disk, "identity")?.cluster.filter(|cluster| cluster.begun).map(|cluster| cluster.member)
 }
 
-/// Whether the node on `disk` knows of a later start of the member from whose directory `copy` was made.
-pub fn knows_later_start(disk: &FakeDisk, copy: &FakeDisk) -> bool {
+/// Whether the node on `disk` knows of a later boot of the member from whose directory `copy` was made.
+pub fn knows_later_boot(disk: &FakeDisk, copy: &FakeDisk) -> bool {
     let Some((identity, peers)) = read::<Identity>(copy, "identity").zip(read::<Peers>(disk, "peers")) else {
         return false;
     };

@@ -29,7 +29,7 @@ use crate::panics;
 use crate::placement;
 use crate::plan::{Plan, Removals};
 use crate::tally::{Counts, Tally};
-use crate::trace::{self, Fingerprint, Listening};
+use crate::trace::{self, Fingerprint, TraceLayer};
 use crate::watcher::Watches;
 use crate::workload::Workload;
 use crate::world::set_sync_times;
@@ -40,14 +40,14 @@ const TICK: Duration = Duration::from_millis(1);
 const LATENCY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(8));
 /// Limit of segments in transit on a connection. Beyond it, turmoil drops the connection.
 const TCP_CAPACITY: usize = 1 << 16;
-/// Additional time after the plan's end, for settling and the last reads.
+/// Additional time after the plan's end, for convergence and the last reads.
 const EXTRA_TIME: Duration = Duration::from_secs(300);
 /// The time between two restarts of nodes that are down, after everything was healed.
 const RESTART_PERIOD: Duration = Duration::from_millis(100);
 /// The number of lists over which tokio distributes the tasks of a runtime, by their ids.
 const TASK_LISTS: u64 = 4;
 /// The real time in which a history makes at least one step, even on a very busy machine.
-const STANDSTILL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Only one history runs at a time, because the ids of tasks are unique within the whole process.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -127,7 +127,7 @@ pub fn run(plan: Plan, trace_file: Option<PathBuf>) -> Report {
     });
     let mut steps = STEPS.load(Ordering::Relaxed);
     loop {
-        match report.recv_timeout(STANDSTILL) {
+        match report.recv_timeout(STALL_TIMEOUT) {
             Ok(report) => {
                 // The state of the thread must be gone before the next history begins.
                 drop(thread.join());
@@ -155,17 +155,17 @@ fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
     planted::plant(plan.bug);
     panics::listen();
     trace::begin(trace_file).expect("the trace file can be made");
-    let subscriber = tracing_subscriber::registry().with(Listening::new());
+    let subscriber = tracing_subscriber::registry().with(TraceLayer::new());
     let failures = Failures::default();
     let workload = Rc::new(Workload::new(plan));
     let tally = Tally::default();
     let watches = Rc::new(Watches::new(plan, tally.clone()));
-    let rest = Rc::new(RefCell::new(Rest::default()));
-    let carried_out = tracing::subscriber::with_default(subscriber, || {
-        let carry_out = AssertUnwindSafe(|| carry_out(plan, &workload, &watches, &failures, &tally, &rest));
-        std::panic::catch_unwind(carry_out)
+    let stats = Rc::new(RefCell::new(FinalStats::default()));
+    let executed = tracing::subscriber::with_default(subscriber, || {
+        let execute = AssertUnwindSafe(|| execute(plan, &workload, &watches, &failures, &tally, &stats));
+        std::panic::catch_unwind(execute)
     });
-    match carried_out {
+    match executed {
         Ok(Ok(())) => {}
         Ok(Err(why)) => failures.borrow_mut().push(why),
         Err(panic) => failures.borrow_mut().push(format!("panicked: {}", panic_text(panic.as_ref()))),
@@ -196,21 +196,21 @@ fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
     if workload.acknowledged() == 0 {
         failures.borrow_mut().push("no write was ever acknowledged".to_owned());
     }
-    report(plan, &workload, failures.take(), rest.take())
+    report(plan, &workload, failures.take(), stats.take())
 }
 
 /// The statistics that remain of a cluster.
 #[derive(Clone, Default)]
-struct Rest {
+struct FinalStats {
     fired: Counts,
     disk: DiskStats,
     files: BTreeSet<String>,
     simulated: Duration,
 }
 
-fn report(plan: &Plan, workload: &Workload, failures: Vec<String>, rest: Rest) -> Report {
+fn report(plan: &Plan, workload: &Workload, failures: Vec<String>, stats: FinalStats) -> Report {
     // Includes random numbers and disk calls that caused no other event.
-    trace::event(|| format!("end: {:?} {:?}", rest.disk, rand::RngExt::random::<u64>(&mut random::rng())));
+    trace::event(|| format!("end: {:?} {:?}", stats.disk, rand::RngExt::random::<u64>(&mut random::rng())));
     let terms = trace::leaders().by_term.len();
     Report {
         scenario: plan.scenario.clone(),
@@ -220,23 +220,23 @@ fn report(plan: &Plan, workload: &Workload, failures: Vec<String>, rest: Rest) -
         seconds: plan.ends.as_secs(),
         failures,
         fingerprint: trace::end(),
-        simulated: rest.simulated,
+        simulated: stats.simulated,
         operations: workload.issued(),
         acknowledged: workload.acknowledged(),
         terms,
-        fired: rest.fired,
-        disk: rest.disk,
-        files: rest.files,
+        fired: stats.fired,
+        disk: stats.disk,
+        files: stats.files,
     }
 }
 
-fn carry_out(
+fn execute(
     plan: &Plan,
     workload: &Rc<Workload>,
     watches: &Rc<Watches>,
     failures: &Failures,
     tally: &Tally,
-    rest: &RefCell<Rest>,
+    stats: &RefCell<FinalStats>,
 ) -> Result<(), String> {
     set_sync_times(plan.syncs.clone(), plan.environment.quick_sync_ms);
     let mut sim = simulation(plan);
@@ -281,8 +281,8 @@ fn carry_out(
     let simulated = cluster.sim.elapsed();
     workload.coordination.kinds().into_iter().for_each(|kind| tally.add(kind));
     let mut fired = tally.counts();
-    fired.extend(lab.struck());
-    *rest.borrow_mut() = Rest { fired, disk: cluster.disk_stats(), files: cluster.files(), simulated };
+    fired.extend(lab.injected());
+    *stats.borrow_mut() = FinalStats { fired, disk: cluster.disk_stats(), files: cluster.files(), simulated };
     result
 }
 
@@ -313,7 +313,7 @@ fn drive(cluster: &mut Cluster<'_>, plan: &Plan, workload: &Workload) -> Result<
     loop {
         let now = cluster.sim.elapsed();
         while let Some((_, fault)) = faults.next_if(|(at, _)| *at <= now && *at < plan.ends) {
-            cluster.strike(*fault);
+            cluster.inject(*fault);
         }
         if plan.interrupts_joins && now < plan.ends {
             cluster.interrupt_joins();

@@ -28,7 +28,7 @@ impl Login {
     }
 }
 
-/// Sends a request to a node as root, and waits at most `timeout` for the whole answer.
+/// Sends a request to a node as root, and waits at most `timeout` for the whole response.
 pub async fn send(node: usize, request: Request, timeout: Duration) -> Result<Reply, Failure> {
     send_as(Login::Root, node, request, timeout).await
 }

@@ -1,5 +1,5 @@
 //! The observer: it checks every node continuously. In the end, when everything is healed, it waits until the
-//! cluster is whole again, or reports what is missing.
+//! cluster has converged, or reports what is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,8 +15,8 @@ use crate::trace::{self, Leaders};
 use crate::workload::Workload;
 
 /// The time between two checks.
-const PERIOD: Duration = Duration::from_millis(100);
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The log of a member, according to `/status`.
 #[derive(Default)]
@@ -29,7 +29,7 @@ struct Log {
 
 pub struct Observer {
     nodes: usize,
-    settling: Duration,
+    convergence_timeout: Duration,
     /// The node whose directory may be replaced by an older copy.
     rolled_back: Option<usize>,
     /// Members that reported themselves as the leader in `/status`, by term.
@@ -44,7 +44,7 @@ impl Observer {
         let (leaders, logs, losses) = Default::default();
         Self {
             nodes: plan.nodes(),
-            settling: plan.settling,
+            convergence_timeout: plan.convergence_timeout,
             rolled_back: plan.rolled_back(),
             leaders,
             logs,
@@ -52,38 +52,38 @@ impl Observer {
         }
     }
 
-    /// Observes the nodes until the clients have ended, and then judges.
+    /// Observes the nodes until the clients have ended, and then runs the final checks.
     pub async fn run(mut self, workload: Rc<Workload>, failures: Failures) {
         while !workload.is_stopped() {
             for node in 0..self.nodes {
-                self.look(node).await;
+                self.poll_status(node).await;
             }
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if let Err(why) = self.settle(&workload).await {
+        if let Err(why) = self.wait_for_convergence(&workload).await {
             failures.borrow_mut().push(why);
         }
-        self.judge_leaders(&failures);
+        self.check_leaders(&failures);
         failures.borrow_mut().extend(self.losses);
     }
 
-    async fn look(&mut self, node: usize) -> Option<Value> {
-        let reply = send(node, Request::get("/status?limit=0"), ANSWER_TIMEOUT).await.ok()?;
+    async fn poll_status(&mut self, node: usize) -> Option<Value> {
+        let reply = send(node, Request::get("/status?limit=0"), RESPONSE_TIMEOUT).await.ok()?;
         let status = reply.json_or_null();
         if status["role"] == "leader" {
             let member = status["memberId"].as_str().unwrap_or("?").to_owned();
             self.leaders.entry(status["term"].as_u64()?).or_default().insert(member);
         }
-        self.look_at_log(node, &status);
+        self.check_log(node, &status);
         Some(status)
     }
 
     /// Checks that a member does not lose an entry that it had applied, not even in a crash.
-    fn look_at_log(&mut self, node: usize, status: &Value) {
+    fn check_log(&mut self, node: usize, status: &Value) {
         let (member, last) = (status["memberId"].as_str(), status["lastLogIndex"].as_u64());
         // A node that starts does not know them yet.
         let (Some(member), Some(last)) = (member, last) else { return };
-        // An older copy has a shorter log, of course. It must only not be let in with it.
+        // An older copy naturally has a shorter log, which is an error only once the node is ready.
         if self.rolled_back == Some(node) && status["ready"] != true {
             return;
         }
@@ -98,21 +98,21 @@ impl Observer {
         log.applied = log.applied.max(status["appliedIndex"].as_u64().unwrap_or_default());
     }
 
-    /// Waits until the cluster is whole again: one leader, all voters, equal states, every key readable, and
-    /// new writes accepted through every node.
-    async fn settle(&mut self, workload: &Workload) -> Result<(), String> {
-        let deadline = tokio::time::Instant::now() + self.settling;
+    /// Waits until the cluster has converged: one leader, all voters, equal states, every key readable, and new
+    /// writes accepted through every node.
+    async fn wait_for_convergence(&mut self, workload: &Workload) -> Result<(), String> {
+        let deadline = tokio::time::Instant::now() + self.convergence_timeout;
         loop {
-            let seen = match self.is_whole().await {
+            let seen = match self.check_converged().await {
                 Ok(()) => self.read_everything(workload).await,
                 other => other,
             };
             match seen {
                 Ok(()) => return Ok(()),
                 Err(why) if tokio::time::Instant::now() > deadline => {
-                    return Err(format!("not whole {:?} after everything was healed: {why}", self.settling));
+                    return Err(format!("not converged {:?} after everything was healed: {why}", self.convergence_timeout));
                 }
-                Err(_) => tokio::time::sleep(PERIOD).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -120,15 +120,15 @@ impl Observer {
     async fn read_everything(&self, workload: &Workload) -> Result<(), String> {
         for node in 0..self.nodes {
             workload.read_everything(node).await?;
-            workload.write_afresh(node).await?;
+            workload.write_once(node).await?;
         }
         Ok(())
     }
 
-    async fn is_whole(&mut self) -> Result<(), String> {
+    async fn check_converged(&mut self) -> Result<(), String> {
         let mut statuses = Vec::new();
         for node in 0..self.nodes {
-            let status = self.look(node).await.ok_or_else(|| format!("{} does not answer", host(node)))?;
+            let status = self.poll_status(node).await.ok_or_else(|| format!("{} does not answer", host(node)))?;
             check_status(&status, self.nodes)?;
             statuses.push(status);
         }
@@ -145,12 +145,12 @@ impl Observer {
     }
 
     /// Checks that each term had only one leader, over the whole history and both sources.
-    fn judge_leaders(&self, failures: &Failures) {
+    fn check_leaders(&self, failures: &Failures) {
         let Leaders { by_term, .. } = trace::leaders();
         if by_term.is_empty() {
             failures.borrow_mut().push("no node's log said that it became leader".to_owned());
         }
-        for (source, by_term) in [("narrated", &by_term), ("in /status", &self.leaders)] {
+        for (source, by_term) in [("logged", &by_term), ("in /status", &self.leaders)] {
             for (term, leaders) in by_term.iter().filter(|(_, leaders)| leaders.len() > 1) {
                 failures
                     .borrow_mut()
@@ -176,7 +176,7 @@ fn check_status(status: &Value, nodes: usize) -> Result<(), String> {
 async fn equal_hashes(nodes: usize) -> Result<(), String> {
     let mut hashes = Vec::new();
     for node in 0..nodes {
-        let reply = send(node, Request::get("/v1/state-hash"), ANSWER_TIMEOUT).await;
+        let reply = send(node, Request::get("/v1/state-hash"), RESPONSE_TIMEOUT).await;
         let reply = reply.map_err(|why| format!("no hash from {}: {why:?}", host(node)))?;
         if reply.status != 200 {
             return Err(format!("no hash from {}: {}", host(node), reply.text()));

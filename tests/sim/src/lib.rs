@@ -2,13 +2,13 @@
 //!
 //! - A [`plan`] says which faults happen to the cluster, and when. A [`history`] runs the plan on a
 //!   [`cluster`] of machines.
-//! - [`harm`] is what happens to data directories behind the back of their nodes.
+//! - [`harm`] injects faults into data directories.
 //! - The [`environment`] is its network and its disks, and [`liveness`] bounds the time until a majority commits.
-//! - [`placement`] checks where the leadership comes to rest.
+//! - [`placement`] checks where the leadership ends up.
 //! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`judge`]
 //!   observes the nodes.
 //! - The permissions of [`guests`] come and go, and the [`operator`] adds and removes members.
-//! - [`facts`] judges reads that are not linearizable, and the [`lab`] causes faults of single messages.
+//! - [`facts`] checks reads that are not linearizable, and the [`lab`] causes faults of single messages.
 //! - The [`tally`] counts what happens, so that a test can notice what never does.
 //! - The [`drills`] are plans that provoke planted bugs.
 //! - Every event goes into a [`trace`]. A seed always gives the same hash.

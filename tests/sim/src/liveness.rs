@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 use crate::http::send;
 use crate::trace;
 
-/// The pause after a write that has failed.
-const AGAIN: Duration = Duration::from_millis(20);
+/// The interval between retries of a failed write.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A promise of the plan: a write that begins at `from` or later is committed `within` this time.
+/// A requirement of the plan: a write that begins at `from` or later is committed `within` this time.
 #[derive(Clone, Copy, Debug)]
 pub struct Commits {
     pub from: Duration,
@@ -42,6 +42,6 @@ async fn write_until_committed(node: usize, attempt: Duration) {
     let target = format!("/key/alive?timeout={}ms", attempt.as_millis());
     let write = Request::new(Method::PUT, target).body("1");
     while !send(node, write.clone(), attempt).await.is_ok_and(|reply| reply.status == 200) {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

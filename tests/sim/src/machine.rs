@@ -12,9 +12,9 @@ use bellwether_node::config::{Config, Settings};
 use clap::Parser;
 use tokio::sync::Notify;
 
-use crate::cluster::{Failures, PORT, SUPERVISOR_PAUSE, authority, host};
+use crate::cluster::{Failures, PORT, RESTART_DELAY, authority, host};
 use crate::environment::Environment;
-use crate::harm::Harm;
+use crate::harm::DiskFault;
 use crate::operator::add_member;
 use crate::plan::Plan;
 use crate::tally::Tally;
@@ -45,11 +45,11 @@ pub struct Machine {
     pub is_older: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
     joins: Cell<bool>,
-    pub harm: Cell<Harm>,
+    pub harm: Cell<DiskFault>,
     /// The message with which the process has just ended, until the supervisor has seen it.
     pub ended_with: RefCell<Option<String>>,
     /// How often a process has ended with an error on this disk.
-    pub ends: Cell<u32>,
+    pub exits: Cell<u32>,
     failures: Failures,
     tally: Tally,
 }
@@ -63,7 +63,7 @@ struct Serve {
 /// The settings of a real server, read by its own parser.
 fn config(node: usize, plan: &Plan) -> Config {
     let url = |node: usize| format!("http://{}", authority(node));
-    let peers: Vec<String> = (0..plan.founders()).filter(|peer| *peer != node).map(url).collect();
+    let peers: Vec<String> = (0..plan.initial_members()).filter(|peer| *peer != node).map(url).collect();
     let settings = [
         ("node-id", host(node)),
         ("listen", "0.0.0.0".to_owned()),
@@ -71,7 +71,7 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("peers", peers.join(",")),
         ("election", plan.election.to_owned()),
         ("leader-priority", plan.priorities.get(node).unwrap_or(&DEFAULT_LEADER_PRIORITY).to_string()),
-        ("leader-placement", (!plan.ignores_distance).to_string()),
+        ("leader-placement", (!plan.ignores_rtt).to_string()),
         ("log-segment-bytes", LOG_SEGMENT_BYTES.to_string()),
         ("snapshot-every-entries", SNAPSHOT_EVERY_ENTRIES.to_string()),
         ("log-keep-entries", LOG_KEEP_ENTRIES.to_string()),
@@ -79,7 +79,7 @@ fn config(node: usize, plan: &Plan) -> Config {
     ];
     let flags = settings.iter().map(|(name, value)| format!("--{name}={value}"));
     let lab = plan.lab.then(|| "--lab".to_owned());
-    let advertised = (node >= plan.founders()).then(|| format!("--advertise-url={}", url(node)));
+    let advertised = (node >= plan.initial_members()).then(|| format!("--advertise-url={}", url(node)));
     let arguments = std::iter::once("serve".to_owned()).chain(flags).chain(lab).chain(advertised);
     let parsed = Serve::try_parse_from(arguments);
     parsed.expect("flags that the server knows").settings.validate().expect("settings that it takes")
@@ -97,11 +97,11 @@ impl Machine {
             starts_at: plan.starts[node],
             config: config(node, plan),
             // An operator adds only nodes with the newest version.
-            is_older: Cell::new(plan.begins_older && node < plan.founders()),
+            is_older: Cell::new(plan.begins_older && node < plan.initial_members()),
             joins: Cell::default(),
             harm: Cell::default(),
             ended_with: RefCell::default(),
-            ends: Cell::default(),
+            exits: Cell::default(),
             failures: failures.clone(),
             tally: tally.clone(),
         }
@@ -136,7 +136,7 @@ impl Machine {
         let lost = self.disk.replace(disk);
         self.lost_disks.borrow_mut().push(lost.stats());
         self.harm.take();
-        self.ends.take();
+        self.exits.take();
     }
 
     /// Runs the node on this disk until it ends, or until `stop` is ready.
@@ -189,7 +189,7 @@ impl Machine {
         loop {
             let _ = self.serve(&disk, std::future::pending()).await;
             disk.kill();
-            tokio::time::sleep(SUPERVISOR_PAUSE).await;
+            tokio::time::sleep(RESTART_DELAY).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
 use bellwether_sim::placement;
-use bellwether_sim::plan::{self, Founding, Plan};
+use bellwether_sim::plan::{self, BootstrapFault, Plan};
 use clap::{Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -46,14 +46,14 @@ enum Scenario {
     LyingDisks,
     /// A calm cluster that loses its leader, and must replace it in time
     Outage,
-    /// Priorities, distances and a few faults, after which the leadership must settle in a good place
+    /// Priorities, RTTs and a few faults, after which the leadership must settle in a good place
     Placement,
-    /// A disturbed first start
+    /// A cluster bootstrap with faults
     Founding {
         #[arg(long, value_enum)]
-        kind: Founding,
+        kind: BootstrapFault,
     },
-    /// A first start with a power cut of one node at an exact step of its disk
+    /// A cluster bootstrap with a power cut of one node at an exact step of its disk
     PowerCut {
         /// The node, from 0 to 2
         #[arg(long)]
@@ -84,8 +84,8 @@ impl Scenario {
             Scenario::LyingDisks => plan::lying_campaign(seed, length),
             Scenario::Outage => plan::outage(seed),
             Scenario::Placement => placement::plan(seed),
-            Scenario::Founding { kind } => plan::founding(seed, kind),
-            Scenario::PowerCut { node, after, wipe } => plan::founding_power_cut(seed, node, after, wipe),
+            Scenario::Founding { kind } => plan::bootstrap(seed, kind),
+            Scenario::PowerCut { node, after, wipe } => plan::bootstrap_power_cut(seed, node, after, wipe),
             Scenario::Drill { bug, sound } => drills::plan(seed, bug, sound),
         }
     }
@@ -94,7 +94,7 @@ impl Scenario {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let passed = match &arguments.scenario {
-        Some(Scenario::Bugs) => look_for_bugs(&arguments),
+        Some(Scenario::Bugs) => search_for_bugs(&arguments),
         scenario => run(&arguments, &scenario.clone().unwrap_or(Scenario::Campaign)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -109,7 +109,7 @@ fn run(arguments: &Arguments, scenario: &Scenario) -> bool {
         let mut plan = scenario.plan(seed, Duration::from_secs(arguments.seconds));
         plan.waste = Duration::from_micros(arguments.waste);
         let report = history::run(plan, arguments.trace.clone());
-        tell(&bar, arguments.quiet, &report);
+        print_report(&bar, arguments.quiet, &report);
         simulated += report.simulated;
         failed += u64::from(!report.failures.is_empty());
         bar.inc(1);
@@ -124,13 +124,13 @@ fn run(arguments: &Arguments, scenario: &Scenario) -> bool {
     failed == 0
 }
 
-fn tell(bar: &ProgressBar, quiet: bool, report: &Report) {
+fn print_report(bar: &ProgressBar, quiet: bool, report: &Report) {
     if !quiet || !report.failures.is_empty() {
         bar.suspend(|| println!("{report}"));
     }
 }
 
-fn look_for_bugs(arguments: &Arguments) -> bool {
+fn search_for_bugs(arguments: &Arguments) -> bool {
     let last = arguments.seed.saturating_add(arguments.histories.saturating_sub(1));
     let mut missed = 0;
     for bug in Bug::value_variants() {

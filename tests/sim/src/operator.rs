@@ -17,26 +17,26 @@ use crate::plan::{Plan, Removals};
 use crate::trace;
 use crate::workload::Workload;
 
-/// The time at which the cluster has certainly been founded.
+/// The time at which the cluster has certainly been bootstrapped.
 const BEGIN: Duration = Duration::from_millis(2500);
 const TIMEOUT: Duration = Duration::from_millis(2500);
 const PAUSE_MS: std::ops::Range<u64> = 0..2500;
 /// The time between two attempts to add a node.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Separates these random numbers from all others with the same seed.
 const SALT: u64 = 0x0030_0e35;
 
-/// Adds a node by its URL, and returns when a founder lists it as a member. Only such members have random
+/// Adds a node by its URL, and returns when an initial member lists it as a member. Only such members have random
 /// ids. The ids of all others follow from their names.
-pub async fn add_member(url: &str, founders: usize) {
-    for through in (0..founders).cycle() {
+pub async fn add_member(url: &str, initial_members: usize) {
+    for through in (0..initial_members).cycle() {
         change(Method::POST, format!("/v1/members?url={url}&timeout=1500ms"), through).await;
         // The outcome of the change may be unknown.
         let members = send(through, Request::get("/v1/members"), TIMEOUT).await;
         if members.is_ok_and(|members| members.text().contains(url)) {
             return;
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -58,8 +58,8 @@ async fn remove(node: usize, through: usize) {
 }
 
 async fn change(method: Method, target: String, through: usize) {
-    let told = format!("{method} {target} through {}", host(through));
+    let description = format!("{method} {target} through {}", host(through));
     let reply = send(through, Request::new(method, target), TIMEOUT).await;
     let status = reply.map(|reply| reply.status);
-    trace::event(|| format!("{told}: {status:?}"));
+    trace::event(|| format!("{description}: {status:?}"));
 }

@@ -8,9 +8,9 @@ use clap::ValueEnum;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::cluster::MAX_AGONY;
+use crate::cluster::MAX_CRASH_DELAY;
 use crate::environment::{ANY_NETWORK_MS, Environment};
-use crate::harm::{Files, When};
+use crate::harm::{Files, CopyCondition};
 use crate::liveness::Commits;
 use crate::placement::draw_priorities;
 use crate::world::SyncTimes;
@@ -18,7 +18,7 @@ use crate::world::SyncTimes;
 /// The election policies that the plans draw from, the default first.
 const POLICIES: [&str; 3] = ["raft", "lowest-id", "highest-id"];
 
-/// The number of nodes in plans that disturb the founding at exact steps. Other plans draw the number.
+/// The number of nodes in plans that disrupt the bootstrap at exact steps. Other plans draw the number.
 pub const NODES: usize = 3;
 /// The possible numbers of nodes in a cluster.
 pub(crate) const SIZES: [usize; 3] = [3, 3, 5];
@@ -27,25 +27,25 @@ const LATE_NODES: usize = 2;
 
 /// Separates the random numbers of the plan from all others with the same seed.
 const PLAN_SALT: u64 = 0x000f_a017;
-/// The time without faults at the start of a campaign, because other plans disturb the founding.
+/// The time without faults at the start of a campaign, because other plans disrupt the bootstrap.
 pub(crate) const QUIET_START: Duration = Duration::from_millis(2500);
-/// The round trips that the founding takes in addition: five questions on new connections, and an election.
-pub(crate) const FOUNDING_ROUND_TRIPS: u32 = 25;
+/// The round trips that the bootstrap takes in addition: five requests on new connections, and an election.
+pub(crate) const BOOTSTRAP_ROUND_TRIPS: u32 = 25;
 /// The time that clients give a server: an election, and a little more.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
-/// The time between the last healing and a whole cluster. A wiped node is filled and promoted in this time,
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The time between the last healing and a converged cluster. A wiped node catches up and is promoted in this time,
 /// and everything else takes a second or two.
-const SETTLING: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two faults, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 150..2500;
-/// Enough crashes to hit the founding at several of its steps.
+/// Enough crashes to hit the bootstrap at several of its steps.
 const STORM_CRASHES: usize = 8;
 /// The time for which a node sleeps, in milliseconds: between less than one election and several.
 const SLEEP_MS: std::ops::Range<u64> = 50..4000;
 /// The highest probability of a fault for a message on a bad link, in percent.
-const MAX_SPOILT_PERCENT: u8 = 30;
+const MAX_MESSAGE_FAULT_PERCENT: u8 = 30;
 /// The longest additional delay of entries on such a link.
-const MAX_SPOILT_DELAY_MS: u64 = 150;
+const MAX_MESSAGE_DELAY_MS: u64 = 150;
 /// The longest sync of slow disks, in milliseconds: up to as long as an election timeout.
 const SLOW_DISK_MS: std::ops::Range<u64> = 20..350;
 /// The largest error of a node's wall clock.
@@ -53,7 +53,7 @@ const MAX_SKEW_MS: i64 = 3_600_000;
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum Target {
     Node(usize),
     /// The node that last reported itself as the leader.
     Leader,
@@ -65,36 +65,36 @@ pub enum Whom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Drops all messages between the targets and the other nodes, in both directions.
-    Partition(Whom),
+    Partition(Target),
     /// Drops all messages between the targets and one other node, which the number selects. The cut is
     /// partial, because both sides still reach the other nodes.
-    Cut(Whom, usize),
+    Cut(Target, usize),
     /// Drops the messages that the targets send, but delivers those that they receive.
-    Mute(Whom),
+    Mute(Target),
     /// Drops the messages that the targets should receive, but delivers those that they send.
-    Deaf(Whom),
+    Deaf(Target),
     /// Delays all messages from and to the targets until [`Fault::Heal`].
-    Hold(Whom),
+    Hold(Target),
     /// Loses, duplicates, delays or reorders single messages between the targets and all other nodes.
-    Spoil(Whom, Spoilt),
+    DegradeLinks(Target, MessageFaults),
     Heal,
     /// The targets do not run for a while, and messages to them wait.
-    Pause(Whom, Sleep),
+    Pause(Target, Sleep),
     /// Cuts the power, at once or in the middle of the next writes.
-    Crash(Whom),
+    Crash(Target),
     /// A crash after which the node starts with an empty disk.
-    Wipe(Whom),
-    /// SIGTERM: the node drains, hands over its leadership, and ends.
-    Stop(Whom),
+    Wipe(Target),
+    /// SIGTERM: the node drains, transfers leadership, and ends.
+    Stop(Target),
     /// SIGTERM, and a start with a newer version.
-    Upgrade(Whom),
+    Upgrade(Target),
     /// Starts everything that is down.
     Restart,
     /// Makes wall clocks jump. Nothing may depend on them.
-    Skew(Whom, i64),
+    Skew(Target, i64),
     /// From now on, disks report syncs that they do not make. No history survives that. The fault tests
     /// whether the verdict notices it.
-    Lie(Whom),
+    Lie(Target),
     /// Flips bits in the files of this node, whether it runs or not.
     Rot(usize, Files),
     /// The next read of one of these files fails.
@@ -104,14 +104,14 @@ pub enum Fault {
     /// Copies the directory of a running node, for the next two faults.
     Copy(usize),
     /// Cuts the power of this node, and starts it on the copy.
-    RollBack(usize, When),
+    RollBack(usize, CopyCondition),
     /// Starts the copy of this node's directory on another machine, again and again.
-    Clone(usize, When),
+    Clone(usize, CopyCondition),
 }
 
 /// The faults of messages on a bad link, in percent and milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spoilt {
+pub struct MessageFaults {
     pub loss: u8,
     pub duplicate: u8,
     pub reorder: u8,
@@ -155,16 +155,16 @@ pub struct Plan {
     pub scenario: String,
     /// The time of each node's first start.
     pub starts: Vec<Duration>,
-    /// The number of nodes that do not found the cluster. An operator adds them when they start. They are the
+    /// The number of nodes that do not bootstrap the cluster. An operator adds them when they start. They are the
     /// last ones.
     pub late_nodes: usize,
-    /// True if each node that joins loses its power before it is filled, and starts again.
+    /// True if each node that joins loses its power before it has caught up, and starts again.
     pub interrupts_joins: bool,
     pub election: &'static str,
     /// The `LEADER_PRIORITY` of each node. Empty: all have the default.
     pub priorities: Vec<u32>,
     /// True if `LEADER_PLACEMENT` is off.
-    pub ignores_distance: bool,
+    pub ignores_rtt: bool,
     /// From this time until the end, the leader stays, and no voter is clearly better.
     pub settled_from: Option<Duration>,
     pub clients: u32,
@@ -196,8 +196,8 @@ pub struct Plan {
     pub power_cut: Option<PowerCut>,
     /// The time at which everything is healed and the clients end.
     pub ends: Duration,
-    /// The time in which the cluster must then become whole.
-    pub settling: Duration,
+    /// The time in which the cluster must then converge.
+    pub convergence_timeout: Duration,
     /// Real time that is wasted in each simulated millisecond. This imitates a slower machine, on which the
     /// history must be the same.
     pub waste: Duration,
@@ -208,8 +208,8 @@ impl Plan {
         self.starts.len()
     }
 
-    /// The number of nodes that found the cluster.
-    pub fn founders(&self) -> usize {
+    /// The number of nodes that bootstrap the cluster.
+    pub fn initial_members(&self) -> usize {
         self.nodes() - self.late_nodes
     }
 
@@ -223,8 +223,8 @@ impl Plan {
     /// Turns the loss of a disk into a crash, because the plan has another use for the failure that a cluster survives.
     fn spare_disks(&mut self) {
         for (_, fault) in &mut self.faults {
-            if let Fault::Wipe(whom) = *fault {
-                *fault = Fault::Crash(whom);
+            if let Fault::Wipe(target) = *fault {
+                *fault = Fault::Crash(target);
             }
         }
     }
@@ -234,14 +234,14 @@ impl Plan {
         let environment = Environment::draw(seed, ANY_NETWORK_MS);
         Plan {
             seed,
-            deadline: PATIENCE + environment.round_trip() * 2,
-            settling: SETTLING,
+            deadline: REQUEST_TIMEOUT + environment.round_trip() * 2,
+            convergence_timeout: CONVERGENCE_TIMEOUT,
             environment,
             ..Plan::default()
         }
     }
 
-    /// `base`, and this number of the longest round trips.
+    /// Returns `base` plus this number of the longest RTTs.
     pub(crate) fn allow(&self, base: Duration, round_trips: u32) -> Duration {
         base + self.environment.round_trip() * round_trips
     }
@@ -252,8 +252,8 @@ impl Plan {
         self.commits.push(Commits { from, within: self.allow(base, round_trips), attempt });
     }
 
-    /// Demands a commit after everything is healed. A node may still sleep then, and all nodes may have to
-    /// start, finish the founding, and elect a leader.
+    /// Demands a commit after everything is healed. A node may still sleep then, and all nodes may have to start,
+    /// finish the bootstrap, and elect a leader.
     fn must_recover(mut self) -> Self {
         self.must_commit(self.ends, ms(SLEEP_MS.end + 4000 + 30 * self.usual_sync_ms()), 40);
         self
@@ -290,10 +290,10 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
     };
     for node in 0..nodes {
         let skew = rng.random_range(-MAX_SKEW_MS..MAX_SKEW_MS);
-        plan.faults.push((ms(1), Fault::Skew(Whom::Node(node), skew)));
+        plan.faults.push((ms(1), Fault::Skew(Target::Node(node), skew)));
     }
     let mut may_wipe = rng.random_bool(0.5);
-    let mut at = plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS);
+    let mut at = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS);
     while at < length {
         let fault = random_fault(&mut rng, nodes, plan.lab, &mut may_wipe);
         plan.faults.push((at, fault));
@@ -310,7 +310,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         (plan.begins_older, plan.users) = (true, true);
         for node in 0..nodes {
             let at = early(&mut rng, length);
-            plan.faults.push((at, Fault::Upgrade(Whom::Node(node))));
+            plan.faults.push((at, Fault::Upgrade(Target::Node(node))));
             plan.faults.push((at + ms(rng.random_range(PAUSE_MS)), Fault::Restart));
         }
         plan.faults.sort_by_key(|(at, _)| *at);
@@ -324,44 +324,44 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
     }
     plan.interrupts_joins = rng.random_bool(0.7);
     if plan.removals == Removals::None && rng.random_bool(0.6) {
-        harm_one_directory(&mut plan, &mut rng);
+        add_disk_faults(&mut plan, &mut rng);
     }
     plan.priorities = draw_priorities(&mut rng, plan.nodes());
     plan.must_recover()
 }
 
 /// Adds faults of one node's directory: some that the node must survive by itself, and one that may cost the directory.
-fn harm_one_directory(plan: &mut Plan, rng: &mut SmallRng) {
+fn add_disk_faults(plan: &mut Plan, rng: &mut SmallRng) {
     plan.spare_disks();
-    let node = rng.random_range(0..plan.founders());
-    let founded = plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS).min(plan.ends);
+    let node = rng.random_range(0..plan.initial_members());
+    let bootstrapped = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS).min(plan.ends);
     let mut add =
-        |share: f64, fault| plan.faults.push((founded + (plan.ends - founded).mul_f64(share), fault));
+        |share: f64, fault| plan.faults.push((bootstrapped + (plan.ends - bootstrapped).mul_f64(share), fault));
 
-    // A clean stop makes a later run than the copy's, and leaves a checkpoint and cold caches. Both a founding and a
-    // stop take seconds on a slow network, and the others must be reachable to hear of that run.
+    // A clean stop leads to a later boot than the copy's, and leaves a checkpoint and cold caches. Both a bootstrap
+    // and a stop take seconds on a slow network, and the others must be reachable to learn of that boot.
     add(0.1, Fault::Copy(node));
-    add(0.11, Fault::Stop(Whom::Node(node)));
+    add(0.11, Fault::Stop(Target::Node(node)));
     add(0.25, Fault::Restart);
     add(0.25, Fault::Heal);
-    add(rng.random_range(0.4..0.7), Fault::Clone(node, When::AllKnowBetter));
+    add(rng.random_range(0.4..0.7), Fault::Clone(node, CopyCondition::AllSawLaterBoot));
     for _ in 0..4 {
-        let files = [Files::Table, Files::Values, Files::Index][rng.random_range(0..3)];
+        let files = [Files::Database, Files::Values, Files::Index][rng.random_range(0..3)];
         let fault = if rng.random_bool(0.7) { Fault::Rot } else { Fault::FailRead };
         add(rng.random_range(0.05..1.0), fault(node, files));
     }
 
     let files = [Files::Log, Files::Small][rng.random_range(0..2)];
     let worst = match rng.random_range(0..8) {
-        0..4 => Fault::RollBack(node, When::AllKnowBetter),
+        0..4 => Fault::RollBack(node, CopyCondition::AllSawLaterBoot),
         4..6 => Fault::Rot(node, files),
         6 => Fault::FailRead(node, files),
         _ => Fault::Delete(node),
     };
     let at = rng.random_range(0.5..0.8);
     add(at, worst);
-    // Only a start reads all files.
-    add(at + 0.1, Fault::Crash(Whom::Node(node)));
+    // Only a boot reads all files.
+    add(at + 0.1, Fault::Crash(Target::Node(node)));
     add(at + 0.15, Fault::Restart);
     plan.faults.sort_by_key(|(at, _)| *at);
 }
@@ -371,45 +371,45 @@ fn early(rng: &mut SmallRng, length: Duration) -> Duration {
     rng.random_range(QUIET_START..=QUIET_START.max(length / 2))
 }
 
-/// A campaign on disks that start to lie when the cluster has been founded.
+/// A campaign on disks that start to lie when the cluster has been bootstrapped.
 pub fn lying_campaign(seed: u64, length: Duration) -> Plan {
     let mut plan = campaign(seed, length);
     plan.scenario = "lying-disks".to_owned();
-    plan.faults.push((plan.allow(QUIET_START, FOUNDING_ROUND_TRIPS), Fault::Lie(Whom::All)));
+    plan.faults.push((plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS), Fault::Lie(Target::All)));
     plan.faults.sort_by_key(|(at, _)| *at);
     plan
 }
 
 pub(crate) fn random_fault(rng: &mut SmallRng, nodes: usize, lab: bool, may_wipe: &mut bool) -> Fault {
-    let whom = one(rng, nodes);
+    let target = one(rng, nodes);
     match rng.random_range(0..110) {
-        0..10 => Fault::Partition(whom),
-        10..16 => Fault::Cut(whom, rng.random_range(0..nodes)),
-        16..22 => Fault::Mute(whom),
-        22..28 => Fault::Deaf(whom),
-        28..34 => Fault::Hold(whom),
-        34..40 if lab => Fault::Spoil(whom, spoilt(rng)),
+        0..10 => Fault::Partition(target),
+        10..16 => Fault::Cut(target, rng.random_range(0..nodes)),
+        16..22 => Fault::Mute(target),
+        22..28 => Fault::Deaf(target),
+        28..34 => Fault::Hold(target),
+        34..40 if lab => Fault::DegradeLinks(target, message_faults(rng)),
         34..56 => Fault::Heal,
-        56..66 => Fault::Pause(whom, sleep(rng)),
-        66..70 => Fault::Crash(Whom::All),
-        70..79 => Fault::Crash(whom),
-        79..83 => Fault::Stop(whom),
+        56..66 => Fault::Pause(target, sleep(rng)),
+        66..70 => Fault::Crash(Target::All),
+        70..79 => Fault::Crash(target),
+        79..83 => Fault::Stop(target),
         // Only once in a history: if two of three nodes lose their disks, the cluster cannot recover.
         83..87 if *may_wipe => {
             *may_wipe = false;
-            Fault::Wipe(whom)
+            Fault::Wipe(target)
         }
-        83..88 => Fault::Skew(whom, rng.random_range(-MAX_SKEW_MS..MAX_SKEW_MS)),
+        83..88 => Fault::Skew(target, rng.random_range(-MAX_SKEW_MS..MAX_SKEW_MS)),
         _ => Fault::Restart,
     }
 }
 
-fn spoilt(rng: &mut SmallRng) -> Spoilt {
-    Spoilt {
-        loss: rng.random_range(0..MAX_SPOILT_PERCENT),
-        duplicate: rng.random_range(0..MAX_SPOILT_PERCENT),
-        reorder: rng.random_range(0..MAX_SPOILT_PERCENT),
-        delay_ms: rng.random_range(0..MAX_SPOILT_DELAY_MS),
+fn message_faults(rng: &mut SmallRng) -> MessageFaults {
+    MessageFaults {
+        loss: rng.random_range(0..MAX_MESSAGE_FAULT_PERCENT),
+        duplicate: rng.random_range(0..MAX_MESSAGE_FAULT_PERCENT),
+        reorder: rng.random_range(0..MAX_MESSAGE_FAULT_PERCENT),
+        delay_ms: rng.random_range(0..MAX_MESSAGE_DELAY_MS),
     }
 }
 
@@ -417,17 +417,17 @@ fn sleep(rng: &mut SmallRng) -> Sleep {
     Sleep { ms: rng.random_range(SLEEP_MS), clock_goes_on: rng.random_bool(0.5) }
 }
 
-fn one(rng: &mut SmallRng, nodes: usize) -> Whom {
+fn one(rng: &mut SmallRng, nodes: usize) -> Target {
     match rng.random_range(0..10) {
-        0..5 => Whom::Leader,
-        5..7 => Whom::Follower(rng.random_range(0..nodes)),
-        _ => Whom::Node(rng.random_range(0..nodes)),
+        0..5 => Target::Leader,
+        5..7 => Target::Follower(rng.random_range(0..nodes)),
+        _ => Target::Node(rng.random_range(0..nodes)),
     }
 }
 
-/// The ways in which a first start is disturbed.
+/// The faults that disrupt a cluster's bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Founding {
+pub enum BootstrapFault {
     /// Any order, one node up to half a minute late.
     Order,
     /// A node is killed at a random moment.
@@ -442,8 +442,8 @@ pub enum Founding {
     LateLeader,
 }
 
-/// A plan with one disturbed first start.
-pub fn founding(seed: u64, kind: Founding) -> Plan {
+/// A plan with one disrupted bootstrap.
+pub fn bootstrap(seed: u64, kind: BootstrapFault) -> Plan {
     let mut rng = plan_rng(seed);
     let mut plan = Plan {
         scenario: format!("founding --kind {}", name(kind)),
@@ -452,64 +452,63 @@ pub fn founding(seed: u64, kind: Founding) -> Plan {
         ends: ms(12_000),
         ..Plan::on_any_network(seed)
     };
-    let spread = [1, 300, 3000][rng.random_range(0..3)];
+    let start_window_ms = [1, 300, 3000][rng.random_range(0..3)];
     let nodes = SIZES[rng.random_range(0..SIZES.len())];
-    plan.starts = (0..nodes).map(|_| ms(rng.random_range(0..spread))).collect();
+    plan.starts = (0..nodes).map(|_| ms(rng.random_range(0..start_window_ms))).collect();
     let someone = rng.random_range(0..nodes);
-    let founded_ms = plan.allow(ms(1500), FOUNDING_ROUND_TRIPS).as_millis() as u64;
-    let moment = ms(rng.random_range(0..founded_ms + spread));
+    let bootstrapped_ms = plan.allow(ms(1500), BOOTSTRAP_ROUND_TRIPS).as_millis() as u64;
+    let moment = ms(rng.random_range(0..bootstrapped_ms + start_window_ms));
     let down_for = ms(rng.random_range(1..3000));
     match kind {
-        Founding::Order => {
+        BootstrapFault::Order => {
             if rng.random_bool(0.5) {
                 plan.starts[someone] = ms(30_000);
                 plan.ends = ms(40_000);
             }
         }
-        Founding::Kill => {
+        BootstrapFault::Kill => {
             plan.faults =
-                vec![(moment, Fault::Crash(Whom::Node(someone))), (moment + down_for, Fault::Restart)];
+                vec![(moment, Fault::Crash(Target::Node(someone))), (moment + down_for, Fault::Restart)];
             if rng.random_bool(0.5) {
                 let again = moment + ms(rng.random_range(0..3000));
-                plan.faults.push((again, Fault::Crash(Whom::Node(rng.random_range(0..nodes)))));
+                plan.faults.push((again, Fault::Crash(Target::Node(rng.random_range(0..nodes)))));
                 plan.faults.push((again + down_for, Fault::Restart));
                 plan.faults.sort_by_key(|(at, _)| *at);
             }
         }
-        Founding::Wipe => {
+        BootstrapFault::Wipe => {
             plan.faults =
-                vec![(moment, Fault::Wipe(Whom::Node(someone))), (moment + down_for, Fault::Restart)];
+                vec![(moment, Fault::Wipe(Target::Node(someone))), (moment + down_for, Fault::Restart)];
         }
-        Founding::Storm => {
+        BootstrapFault::Storm => {
             let wiped = rng.random_range(0..STORM_CRASHES);
             let mut at = Duration::ZERO;
             for crash in 0..STORM_CRASHES {
                 at += ms(rng.random_range(0..600));
-                let whom = Whom::Node(rng.random_range(0..nodes));
-                let fault = if crash == wiped { Fault::Wipe(whom) } else { Fault::Crash(whom) };
+                let target = Target::Node(rng.random_range(0..nodes));
+                let fault = if crash == wiped { Fault::Wipe(target) } else { Fault::Crash(target) };
                 plan.faults.push((at, fault));
                 at += ms(rng.random_range(0..200));
                 plan.faults.push((at, Fault::Restart));
             }
         }
-        Founding::LateFollower | Founding::LateLeader => {
-            let whom = if kind == Founding::LateLeader {
-                Whom::Leader
+        BootstrapFault::LateFollower | BootstrapFault::LateLeader => {
+            let target = if kind == BootstrapFault::LateLeader {
+                Target::Leader
             } else {
-                Whom::Follower(rng.random_range(0..2))
+                Target::Follower(rng.random_range(0..2))
             };
             let moment = ms(6000) + moment;
-            plan.faults = vec![(moment, Fault::Wipe(whom)), (moment + down_for, Fault::Restart)];
+            plan.faults = vec![(moment, Fault::Wipe(target)), (moment + down_for, Fault::Restart)];
             plan.ends = ms(20_000);
         }
     }
-    plan.ends = plan.allow(plan.ends, FOUNDING_ROUND_TRIPS);
+    plan.ends = plan.allow(plan.ends, BOOTSTRAP_ROUND_TRIPS);
     plan.must_recover()
 }
 
-/// A first start during which the power of one node is cut after exactly this number of calls that change its
-/// disk.
-pub fn founding_power_cut(seed: u64, node: usize, after_operations: u64, wipe: bool) -> Plan {
+/// A bootstrap during which the power of one node is cut after exactly this number of calls that change its disk.
+pub fn bootstrap_power_cut(seed: u64, node: usize, after_operations: u64, wipe: bool) -> Plan {
     let mut rng = plan_rng(seed);
     let wiped = if wipe { " --wipe" } else { "" };
     Plan {
@@ -536,15 +535,15 @@ pub fn outage(seed: u64) -> Plan {
         clients: 4,
         ..Plan::on_any_network(seed)
     };
-    let at = plan.allow(QUIET_START + ms(5000), FOUNDING_ROUND_TRIPS);
+    let at = plan.allow(QUIET_START + ms(5000), BOOTSTRAP_ROUND_TRIPS);
     plan.leads = Some((if plan.election == "highest-id" { nodes - 1 } else { 0 }, at));
     // The lease, the longest random wait, and a second election. A deaf leader must first fall silent.
-    plan.must_commit(at + MAX_AGONY, ms(2000), 12);
-    plan.ends = at + MAX_AGONY + plan.commits[0].within;
+    plan.must_commit(at + MAX_CRASH_DELAY, ms(2000), 12);
+    plan.ends = at + MAX_CRASH_DELAY + plan.commits[0].within;
     let sleep = Sleep { ms: (plan.ends - at).as_millis() as u64, clock_goes_on: true };
     let faults = [Fault::Partition, Fault::Hold, Fault::Mute, Fault::Deaf, Fault::Crash, Fault::Stop];
     let fault = faults.get(rng.random_range(0..=faults.len()));
-    plan.faults.push((at, fault.map_or(Fault::Pause(Whom::Leader, sleep), |fault| fault(Whom::Leader))));
+    plan.faults.push((at, fault.map_or(Fault::Pause(Target::Leader, sleep), |fault| fault(Target::Leader))));
     plan
 }
 

@@ -26,9 +26,9 @@ const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
 const HASH_PRIME: u64 = 0x0100_0000_01b3;
 /// The name of turmoil's span around a host's turn.
 const HOST_SPAN: &str = "node";
-/// The text with which a node logs that it leads (the node's `event_log`).
+/// The string with which a node logs that it leads (the node's `event_log`).
 const LEADER_WORDS: &str = "Became LEADER for term ";
-/// The beginning of the text with which a node logs that a leader has accepted it (`membership/join`).
+/// The beginning of the message with which a node logs that a leader has accepted it (`membership/join`).
 const JOIN_WORDS: &str = "this directory is empty: ";
 
 struct Trace {
@@ -132,17 +132,17 @@ pub fn end() -> Fingerprint {
 
 /// The layer that turns the nodes' log into events. Only the lines of our own crates are hashed. With
 /// `SIM_VERBOSE`, the trace file also gets the lines of the engine.
-pub struct Listening {
+pub struct TraceLayer {
     verbose: bool,
 }
 
-impl Listening {
+impl TraceLayer {
     pub fn new() -> Self {
         Self { verbose: std::env::var_os("SIM_VERBOSE").is_some() }
     }
 }
 
-impl Default for Listening {
+impl Default for TraceLayer {
     fn default() -> Self {
         Self::new()
     }
@@ -166,7 +166,7 @@ fn name_host<'a, S: LookupSpan<'a>>(span: Option<SpanRef<'a, S>>) {
     TRACE.with_borrow_mut(|trace| trace.host = host);
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listening {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceLayer {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         let ours = is_ours(metadata) && *metadata.level() <= Level::DEBUG;
         let engine =
@@ -179,7 +179,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listening {
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let mut text = Text::default();
+        let mut text = EventFields::default();
         attributes.record(&mut text);
         if let Some(span) = context.span(id) {
             span.extensions_mut().insert(HostName(text.name));
@@ -197,7 +197,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listening {
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut text = Text::default();
+        let mut text = EventFields::default();
         event.record(&mut text);
         let metadata = event.metadata();
         let line = format!("{} {}{}", metadata.level(), text.message, text.fields);
@@ -221,13 +221,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listening {
 }
 
 #[derive(Default)]
-struct Text {
+struct EventFields {
     message: String,
     name: String,
     fields: String,
 }
 
-impl Visit for Text {
+impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "name" => value.clone_into(&mut self.name),

@@ -1,5 +1,5 @@
-//! Clients that follow every change through etcd's Watch. Each client watches one node after another, and
-//! continues where the last watch ended. [`check_watches`] judges the events that they receive.
+//! Clients that follow every change through etcd's Watch. Each client watches one node after another, and continues
+//! where the last watch ended. [`check_watches`] checks the events that they receive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -50,13 +50,13 @@ const ASK_MS: std::ops::Range<u64> = 20..1000;
 /// The largest distance between the newest revision and a compaction.
 const MOST_KEPT: u64 = 60;
 /// The default of [`Endpoint`], which uses a clock that the simulation does not control.
-const RESET_MEMORY: Duration = Duration::from_secs(24 * 60 * 60);
+const RESET_STREAM_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The events that all watchers of a history have received.
 pub struct Watches {
     seed: u64,
     nodes: usize,
-    settling: Duration,
+    convergence_timeout: Duration,
     told: RefCell<Vec<Watched>>,
     /// The highest revision at which a client requested a compaction.
     compacted: Cell<u64>,
@@ -67,13 +67,13 @@ pub struct Watches {
 impl Watches {
     pub fn new(plan: &Plan, tally: Tally) -> Self {
         let (told, compacted, late) = Default::default();
-        Self { seed: plan.seed, nodes: plan.nodes(), settling: plan.settling, told, compacted, late, tally }
+        Self { seed: plan.seed, nodes: plan.nodes(), convergence_timeout: plan.convergence_timeout, told, compacted, late, tally }
     }
 
-    /// The broken promises, as text.
+    /// A description of each violation.
     pub fn verdict(&self, facts: &Facts) -> Vec<String> {
-        let judged = check_watches(&self.told.borrow(), self.compacted.get());
-        let broken = judged.err().map(|broken| broken.to_string());
+        let checked = check_watches(&self.told.borrow(), self.compacted.get());
+        let broken = checked.err().map(|broken| broken.to_string());
         broken.into_iter().chain(self.find_omission(facts)).chain(self.late.take()).collect()
     }
 
@@ -109,7 +109,7 @@ impl Watches {
         loop {
             let newest = workload.facts.newest();
             if workload.is_stopped() {
-                let deadline = *deadline.get_or_insert_with(|| Instant::now() + self.settling);
+                let deadline = *deadline.get_or_insert_with(|| Instant::now() + self.convergence_timeout);
                 if next > newest {
                     return;
                 }
@@ -149,7 +149,7 @@ impl Watches {
         while !matches!(watches[0].told.last(), Some(Told::Compacted(_))) {
             tokio::select! { biased;
                 response = responses.message() => match response {
-                    Ok(Some(response)) => hear(watches, response),
+                    Ok(Some(response)) => record_response(watches, response),
                     ended => return Err(format!("{ended:?}")),
                 },
                 () = tokio::time::sleep(ms(rng.random_range(ASK_MS))) => {
@@ -194,7 +194,7 @@ fn as_root(mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic:
 async fn connect(node: usize) -> Result<Channel, tonic::transport::Error> {
     let authority = authority(node);
     let endpoint =
-        Endpoint::from_shared(format!("http://{authority}"))?.http2_reset_stream_duration(RESET_MEMORY);
+        Endpoint::from_shared(format!("http://{authority}"))?.http2_reset_stream_duration(RESET_STREAM_DURATION);
     let connector = tower::service_fn(move |_: http::Uri| {
         let authority = authority.clone();
         async move {
@@ -249,7 +249,7 @@ fn ask(requests: &mpsc::UnboundedSender<WatchRequest>, request: RequestUnion) {
     let _ = requests.send(WatchRequest { request_union: Some(request) });
 }
 
-fn hear(watches: &mut [Watched], response: WatchResponse) {
+fn record_response(watches: &mut [Watched], response: WatchResponse) {
     let revision = response.header.map_or(0, |header| header.revision.cast_unsigned());
     let told = match &response {
         WatchResponse { created: true, canceled: false, .. } => Told::Created,
@@ -273,7 +273,7 @@ fn hear(watches: &mut [Watched], response: WatchResponse) {
             watches.iter_mut().filter(goes_on).for_each(|watched| watched.told.push(told.clone()));
         }
     }
-    // The answer to a request for progress contains the node's revision, even for a watch that starts later.
+    // The response to a request for progress contains the node's revision, even for a watch that starts later.
     for Watched { start, told, .. } in watches {
         told.retain(|told| !matches!(told, Told::Progress(revision) if revision + 1 < *start));
     }

@@ -1,5 +1,5 @@
-//! Clients that read, write, delete and compare through the HTTP API, and record the answers. Linearizable
-//! reads and all writes go to the checker, and other reads go to [`Facts`].
+//! Clients that read, write, delete and compare through the HTTP API, and record the responses. Linearizable reads
+//! and all writes go to the checker, and other reads go to [`Facts`].
 //!
 //! Keys, values and requests are those of [`bellwether_testkit::workload`].
 
@@ -39,7 +39,7 @@ const LAST_READER: u32 = 1000;
 enum Operation {
     /// A linearizable read or a write.
     Call(Action, Ack),
-    Look(Look),
+    WeakRead(WeakRead),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ enum Ack {
 
 /// A read that guarantees less than linearizability.
 #[derive(Clone, Copy, Debug)]
-enum Look {
+enum WeakRead {
     Local,
     /// Reads at least the newest revision that any reply has contained.
     MinRevision,
@@ -121,7 +121,7 @@ impl Workload {
             let key = self.turns.keys_at(turn).start + rng.random_range(0..KEYS_AT_ONCE);
             let node = rng.random_range(0..self.nodes);
             match random_operation(&mut rng, turn, last_seen, self.facts.newest()) {
-                Operation::Look(look) => self.look(node, key, look).await,
+                Operation::WeakRead(weak_read) => self.weak_read(node, key, weak_read).await,
                 Operation::Call(action, ack) => {
                     let outcome = self.call(id, node, key, action, ack).await;
                     if let Outcome::Read(Some(Seen { revision: Some(at), .. })) = outcome {
@@ -145,7 +145,7 @@ impl Workload {
     }
 
     /// Writes through `node`. The write must be acknowledged.
-    pub async fn write_afresh(&self, node: usize) -> Result<(), String> {
+    pub async fn write_once(&self, node: usize) -> Result<(), String> {
         let turn = self.turns.take();
         let key = self.turns.keys_at(turn).start;
         match self.call(LAST_READER, node, key, Action::put(turn), Ack::Quorum).await {
@@ -158,17 +158,17 @@ impl Workload {
         let key = key_name(key);
         let op = self.recorder.begin(client, &key, action);
         let reply = send(node, self.request(&key, action, ack), TIMEOUT).await;
-        let told = outcome(action, &reply);
+        let result = outcome(action, &reply);
         let note = note(node, &reply);
-        trace::event(|| format!("{key} {action:?} {ack:?} -> {told:?} ({note})"));
-        if action.is_write() && ack != Ack::Leader && matches!(told, Outcome::Done { .. }) {
+        trace::event(|| format!("{key} {action:?} {ack:?} -> {result:?} ({note})"));
+        if action.is_write() && ack != Ack::Leader && matches!(result, Outcome::Done { .. }) {
             self.acknowledged.borrow_mut().push(turmoil::sim_elapsed().unwrap_or_default());
         }
-        self.learn(node, &key, action, told, &reply);
-        let told =
-            if ack == Ack::Leader && matches!(told, Outcome::Done { .. }) { Outcome::Unknown } else { told };
-        self.recorder.end(op, told, note);
-        told
+        self.learn(node, &key, action, result, &reply);
+        let result =
+            if ack == Ack::Leader && matches!(result, Outcome::Done { .. }) { Outcome::Unknown } else { result };
+        self.recorder.end(op, result, note);
+        result
     }
 
     fn request(&self, key: &str, action: Action, ack: Ack) -> Request {
@@ -183,8 +183,8 @@ impl Workload {
     }
 
     /// Records the facts about changes that a reply contains, in addition to the history for the checker.
-    fn learn(&self, node: usize, key: &str, action: Action, told: Outcome, reply: &Result<Reply, Failure>) {
-        match (action, told) {
+    fn learn(&self, node: usize, key: &str, action: Action, result: Outcome, reply: &Result<Reply, Failure>) {
+        match (action, result) {
             (Action::Put { value, .. }, Outcome::Done { revision: Some(at) }) => {
                 self.facts.note_change(at, key, Some(value));
             }
@@ -204,40 +204,40 @@ impl Workload {
         }
     }
 
-    async fn look(&self, node: usize, key: u64, look: Look) {
+    async fn weak_read(&self, node: usize, key: u64, weak_read: WeakRead) {
         let key = key_name(key);
         let shown_before = self.facts.shown_by(node);
         let newest = self.facts.newest();
         let deadline = &self.deadline;
-        let path = match look {
-            Look::Local => format!("/key/{key}?timeout={deadline}"),
-            Look::MinRevision => format!("/key/{key}?min_revision={newest}&timeout={deadline}"),
-            Look::Old(revision) => format!("/key/{key}?revision={revision}&timeout={deadline}"),
-            Look::List => format!("/v1/keys?prefix=register-&limit=1000&timeout={deadline}"),
+        let path = match weak_read {
+            WeakRead::Local => format!("/key/{key}?timeout={deadline}"),
+            WeakRead::MinRevision => format!("/key/{key}?min_revision={newest}&timeout={deadline}"),
+            WeakRead::Old(revision) => format!("/key/{key}?revision={revision}&timeout={deadline}"),
+            WeakRead::List => format!("/v1/keys?prefix=register-&limit=1000&timeout={deadline}"),
         };
         let reply = send(node, Request::get(path), TIMEOUT).await;
-        let told_by = format!("{look:?} ({})", note(node, &reply));
-        trace::event(|| format!("{key} {told_by}"));
+        let source = format!("{weak_read:?} ({})", note(node, &reply));
+        trace::event(|| format!("{key} {source}"));
         let Ok(reply) = reply else { return };
         assert!(
-            may_answer(look, reply.status.as_u16()),
-            "an unexpected answer to {told_by}: {}",
+            is_allowed_status(weak_read, reply.status.as_u16()),
+            "an unexpected answer to {source}: {}",
             reply.text()
         );
         if let Some(at) = reply.store_revision().filter(|_| reply.status == 200) {
-            self.facts.note_local_read(node, shown_before, at, &told_by);
+            self.facts.note_local_read(node, shown_before, at, &source);
         }
-        match look {
-            Look::List if reply.status == 200 => self.learn_list(&reply, shown_before, &told_by),
-            Look::List => {}
-            Look::Local => self.learn_read(&reply, &key, |facts, found| {
-                facts.saw_at_least(shown_before, &key, found, told_by);
+        match weak_read {
+            WeakRead::List if reply.status == 200 => self.learn_list(&reply, shown_before, &source),
+            WeakRead::List => {}
+            WeakRead::Local => self.learn_read(&reply, &key, |facts, found| {
+                facts.saw_at_least(shown_before, &key, found, source);
             }),
-            Look::MinRevision => self.learn_read(&reply, &key, |facts, found| {
-                facts.saw_at_least(shown_before.max(newest), &key, found, told_by);
+            WeakRead::MinRevision => self.learn_read(&reply, &key, |facts, found| {
+                facts.saw_at_least(shown_before.max(newest), &key, found, source);
             }),
-            Look::Old(revision) => self.learn_read(&reply, &key, |facts, found| {
-                facts.saw_at(revision, &key, found, told_by);
+            WeakRead::Old(revision) => self.learn_read(&reply, &key, |facts, found| {
+                facts.saw_at(revision, &key, found, source);
             }),
         }
     }
@@ -252,7 +252,7 @@ impl Workload {
         }
     }
 
-    fn learn_list(&self, reply: &Reply, shown_before: u64, told_by: &str) {
+    fn learn_list(&self, reply: &Reply, shown_before: u64, source: &str) {
         let body = reply.json_or_null();
         let revision = body["revision"].as_u64().expect("a listing says its revision");
         let rows = body["keys"].as_array().expect("a listing has rows");
@@ -261,23 +261,23 @@ impl Workload {
         for key in self.turns.keys_at(self.issued()) {
             let key = key_name(key);
             let found = find(&key).and_then(|row| Some((row["value"].as_u64()?, row["revision"].as_u64()?)));
-            self.facts.saw_at(revision, &key, found, told_by.to_owned());
-            self.facts.saw_at_least(shown_before, &key, found, told_by.to_owned());
+            self.facts.saw_at(revision, &key, found, source.to_owned());
+            self.facts.saw_at_least(shown_before, &key, found, source.to_owned());
         }
     }
 }
 
 /// Whether a node may answer this read with this status.
-fn may_answer(look: Look, status: u16) -> bool {
+fn is_allowed_status(weak_read: WeakRead, status: u16) -> bool {
     match status {
         // Authentication was just turned on, the node is busy, its disk has just lost its power, there is no
         // leader, or the wait was too long.
         200 | 401 | 429 | 500 | 503 | 504 => true,
-        404 => !matches!(look, Look::List),
+        404 => !matches!(weak_read, WeakRead::List),
         // The revision is not reached yet.
-        400 => matches!(look, Look::Old(_)),
+        400 => matches!(weak_read, WeakRead::Old(_)),
         // The revision was compacted, for a listing between two of its steps.
-        410 => matches!(look, Look::Old(_) | Look::List),
+        410 => matches!(weak_read, WeakRead::Old(_) | WeakRead::List),
         _ => false,
     }
 }
@@ -295,10 +295,10 @@ fn random_operation(rng: &mut SmallRng, turn: u64, last_seen: u64, newest: u64) 
     let quorum = |action| Operation::Call(action, Ack::Quorum);
     match rng.random_range(0..100) {
         0..32 => quorum(Action::Get),
-        32..42 => Operation::Look(Look::Local),
-        42..45 => Operation::Look(Look::MinRevision),
-        45..48 if newest > 0 => Operation::Look(Look::Old(rng.random_range(1..=newest))),
-        45..52 => Operation::Look(Look::List),
+        32..42 => Operation::WeakRead(WeakRead::Local),
+        42..45 => Operation::WeakRead(WeakRead::MinRevision),
+        45..48 if newest > 0 => Operation::WeakRead(WeakRead::Old(rng.random_range(1..=newest))),
+        45..52 => Operation::WeakRead(WeakRead::List),
         52..72 => quorum(put(None)),
         72..75 => Operation::Call(put(None), Ack::Leader),
         75..78 => Operation::Call(put(None), Ack::All),

@@ -10,12 +10,12 @@ use bellwether_base::env::planted::Bug;
 use bellwether_sim::drills;
 use bellwether_sim::history::{self, Report};
 use bellwether_sim::placement;
-use bellwether_sim::plan::{self, Founding, Plan};
+use bellwether_sim::plan::{self, BootstrapFault, Plan};
 use clap::ValueEnum;
 
 /// The simulated time of a campaign's faults. It has about fifteen faults.
 const CAMPAIGN: Duration = Duration::from_secs(20);
-/// Enough seeds for every kind of fault, although distant nodes spend half of a campaign on their founding.
+/// Enough seeds for every kind of fault, although distant nodes spend half of a campaign on their bootstrap.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=64;
 /// The seeds among which one must reveal a planted bug.
 const DRILL_SEEDS: std::ops::RangeInclusive<u64> = 1..=20;
@@ -46,7 +46,7 @@ fn far_outage() -> Plan {
 #[test]
 fn some_histories_pass() {
     let campaigns = (1..=2).map(|seed| plan::campaign(seed, CAMPAIGN));
-    let plans = campaigns.chain([plan::founding(1, Founding::Kill), far_outage()]);
+    let plans = campaigns.chain([plan::bootstrap(1, BootstrapFault::Kill), far_outage()]);
 
     // A history runs on one thread.
     let threads: Vec<_> = plans.map(|plan| std::thread::spawn(|| pass(plan).files)).collect();
@@ -67,7 +67,7 @@ fn check_page(files: &BTreeSet<String>) {
     };
     let missing: Vec<&String> = files.iter().filter(|file| !is_known(file)).collect();
     assert!(missing.is_empty(), "docs/internals/format.md lacks {missing:?}");
-    assert!(files.contains("state.redb"), "no node made its table: {files:?}");
+    assert!(files.contains("state.redb"), "no node created its database: {files:?}");
 }
 
 /// A seed gives the same history even on a machine that is several times slower, because nothing may depend on
@@ -115,7 +115,7 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
         "join interrupted",
         "permission revoked",
         "compaction",
-        "table rotted",
+        "database rotted",
         "other file rotted",
         "read failed",
         "directory deleted",
@@ -127,7 +127,7 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
     .into_iter()
     .chain(bellwether_testkit::coordination::KINDS)
     {
-        assert!(fired.get(kind).is_some_and(|times| *times > 0), "no {kind} ever struck: {fired:?}");
+        assert!(fired.get(kind).is_some_and(|times| *times > 0), "no {kind} was ever injected: {fired:?}");
     }
     for nodes in [3, 5] {
         assert!(reports.iter().any(|report| report.nodes == nodes), "no cluster had {nodes} nodes");
@@ -151,16 +151,16 @@ fn the_first_rank_leads_and_is_replaced_in_time_on_any_network() {
 #[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn the_leadership_settles_where_it_serves_best() {
     let plans = || (1..).map(placement::plan);
-    let must_move_by_distance = |plan: &Plan| {
+    let must_move_by_rtt = |plan: &Plan| {
         let is_calm =
             plan.faults.iter().all(|(_, fault)| matches!(fault, plan::Fault::Heal | plan::Fault::Restart));
         is_calm && plan.priorities.is_empty() && placement::is_clearly_better(plan, 1, 0)
     };
-    let far_first = plans().find(must_move_by_distance).expect("some seed");
+    let far_first = plans().find(must_move_by_rtt).expect("some seed");
     plans().take(24).chain([far_first.clone()]).for_each(|plan| drop(pass(plan)));
 
     // The counter-test.
-    let failures = history::run(Plan { ignores_distance: true, ..far_first }, None).failures;
+    let failures = history::run(Plan { ignores_rtt: true, ..far_first }, None).failures;
     assert!(failures.iter().any(|why| why.starts_with("n1 leads instead of")), "{failures:?}");
 }
 
@@ -178,13 +178,13 @@ fn disks_that_lie_are_noticed() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
 fn a_disturbed_first_start_ends_in_one_cluster() {
-    for &kind in Founding::value_variants() {
-        let reports: Vec<Report> = (1..=6).map(|seed| pass(plan::founding(seed, kind))).collect();
+    for &kind in BootstrapFault::value_variants() {
+        let reports: Vec<Report> = (1..=6).map(|seed| pass(plan::bootstrap(seed, kind))).collect();
         let fired = fired(&reports);
         let expected = match kind {
-            Founding::Order => continue,
-            Founding::Kill => "crash",
-            Founding::Wipe | Founding::Storm | Founding::LateFollower | Founding::LateLeader => "wipe",
+            BootstrapFault::Order => continue,
+            BootstrapFault::Kill => "crash",
+            BootstrapFault::Wipe | BootstrapFault::Storm | BootstrapFault::LateFollower | BootstrapFault::LateLeader => "wipe",
         };
         assert!(fired.get(expected).is_some_and(|times| *times > 0), "no {expected}: {fired:?}");
     }
@@ -196,7 +196,7 @@ fn a_disturbed_first_start_ends_in_one_cluster() {
 fn the_power_may_go_at_any_step_of_the_founding() {
     for (seed, after) in (0..40).step_by(4).enumerate() {
         let wipe = seed % 2 == 1;
-        let report = pass(plan::founding_power_cut(seed as u64, seed % plan::NODES, after, wipe));
+        let report = pass(plan::bootstrap_power_cut(seed as u64, seed % plan::NODES, after, wipe));
         assert_eq!(report.fired.get("power cut at a step"), Some(&1), "{}", report.reproduce());
     }
 }

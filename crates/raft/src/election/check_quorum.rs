@@ -1,20 +1,20 @@
 //! Check-quorum: a leader that has lost its quorum stops acting as a leader (Ongaro's thesis, section 6.2).
 //!
-//! If its messages arrive but no answers return, its followers keep following it, and it commits nothing.
-//! So when no quorum has answered for some time, the leader sends no heartbeats, entries or snapshots. The
-//! silence is long enough for the others to elect a new leader. Then the leader sends again for a moment,
-//! to find out whether a quorum answers, and so on.
+//! If its messages arrive but no responses return, its followers keep following it, and it commits nothing. So when
+//! no quorum has answered for some time, the leader sends no heartbeats, entries or snapshots. The silence is long
+//! enough for the others to elect a new leader. Then the leader sends again for a moment, to find out whether a
+//! quorum answers, and so on.
 
 use std::time::Duration;
 
 /// The times at which a leader without a quorum is silent, and at which it probes.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckQuorum {
-    /// The time for which an answer of a quorum counts.
+    /// The time for which a response of a quorum counts.
     pub quorum_timeout: Duration,
     /// Longer than the others need to give up this leader and to elect another one.
     pub silence: Duration,
-    /// Long enough for a message and its answer.
+    /// Long enough for a message and its response.
     pub probe: Duration,
 }
 

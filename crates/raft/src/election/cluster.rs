@@ -1,4 +1,4 @@
-//! The facts that come with an event: what the engine and the transport know at that moment.
+//! The inputs of an election event: the state of the engine and the transport at that moment.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ pub(crate) struct Engine {
     pub vote: Vote,
     /// True if the engine believes that it leads, which it also does when it is cut off.
     pub leads: bool,
-    /// On a leader: the time since a majority last answered. `None` until the first answers.
+    /// On a leader: the time since a majority last answered. `None` until the first responses.
     pub quorum_acked_ago: Option<Duration>,
-    /// True if this node is a voter, and if it is the only one.
+    /// `votes` is true if this node is a voter, and `is_alone` if it is the only one.
     pub votes: bool,
     pub is_alone: bool,
     pub timing: Timing,
@@ -41,7 +41,7 @@ pub(super) struct Cluster {
 pub(super) struct Voter {
     pub id: MemberId,
     pub name: MemberName,
-    /// False if its last answer to this node has declined the leadership (`fitness`).
+    /// False if its last response to this node has declined the leadership (`fitness`).
     pub is_fit: bool,
     /// True if the last message to it failed.
     pub is_unreachable: bool,
@@ -49,9 +49,9 @@ pub(super) struct Voter {
     pub is_caught_up: bool,
     /// On the leader: true if it answers, and is so little behind that it would catch up in a short pause.
     pub keeps_up: bool,
-    /// The shortest recent round trip to it. It stays known when the voter no longer answers pings.
-    pub distance: Option<Duration>,
-    /// The usual round trip at present. `None` if it does not answer pings.
+    /// The minimum recent round-trip time (RTT) to it. It stays known when the voter no longer answers pings.
+    pub min_rtt: Option<Duration>,
+    /// The current median RTT. `None` if it does not answer pings.
     pub round_trip: Option<Duration>,
 }
 
@@ -62,7 +62,7 @@ impl Cluster {
 
     /// Whether the cluster is new, as far as this node knows.
     pub fn has_never_had_leader(&self) -> bool {
-        // The founding membership is entry 0, and each leader begins with an entry.
+        // The initial membership is entry 0, and each leader begins with an entry.
         self.engine.term == 0 || (self.last_log == Some(0) && !self.engine.vote.committed)
     }
 }

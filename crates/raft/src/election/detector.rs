@@ -1,12 +1,12 @@
 //! Detects that the leader's process has ended, without waiting for a timeout.
 //!
-//! When a process ends, its operating system closes its connections and refuses new ones. So when the
-//! leader's stream of entries ends, a follower connects to the leader's port. *Connection refused* proves
-//! that no process listens there (compare Falcon: Leners et al., SOSP 2011). Silence and any other answer
-//! prove nothing, so the follower then waits until the lease is over.
+//! When a process ends, its operating system closes its connections and refuses new ones. So when the leader's
+//! stream of entries ends, a follower connects to the leader's port. *Connection refused* proves that no process
+//! listens there (compare Falcon: Leners et al., SOSP 2011). Silence and any other response prove nothing, so the
+//! follower then waits until the lease is over.
 //!
-//! After such a proof, an ordinary election follows, with pre-votes and votes. This node only stops
-//! protecting the leader's lease, as it does when a leader hands over.
+//! After such a proof, an ordinary election follows, with pre-votes and votes. This node only stops protecting the
+//! leader's lease, as it does during a leader transfer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use super::standing::Contact;
 use crate::Consensus;
 use crate::types::RaftVote;
 
-/// The pause between two attempts to connect. A system may close the port of an ended process slightly later
-/// than its connections.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The interval between connection attempts. A system may close the port of an ended process slightly later than its
+/// connections.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Tells the driver that a leader's stream of entries has ended.
 #[derive(Clone, Default)]
@@ -54,7 +54,7 @@ impl Consensus {
                 if self.probe_leader().await {
                     return;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(PROBE_INTERVAL).await;
             }
         }
     }
@@ -85,7 +85,7 @@ impl Consensus {
             return false;
         }
 
-        if self.inner.election.tell(|election, _| election.on_port_closed(contact)) {
+        if self.inner.election.update(|election, _| election.on_port_closed(contact)) {
             let view = self.view();
             let name = view.name_of(contact.leader);
             tracing::info!(term = contact.term, "Leader lost! {name} has ended: its port is closed");

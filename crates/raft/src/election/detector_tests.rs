@@ -15,7 +15,7 @@ use bellwether_base::proto::peer as pb;
 
 const LEADER: u64 = 2;
 const OTHER: u64 = 3;
-/// The only entry of the log, which holds the founding membership.
+/// The only entry of the log, which holds the initial membership.
 const LAST: pb::LogId = pb::LogId { term: 0, index: 0 };
 
 thread_local! {

@@ -20,9 +20,9 @@ use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{MemberId, Term};
 
 use super::cluster::{Cluster, Engine, Voter};
-use super::standing::Standing;
+use super::standing::PublishedState;
 use super::{
-    Action, Advantage, Answer, Appointment, Candidacy, Condition, Election, Grant, Policy, PreVote, Reason,
+    Action, Advantage, PreVoteDecision, LeaderTransfer, Candidacy, Condition, Election, Grant, Policy, PreVote, Reason,
 };
 use crate::timing::Timing;
 use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote};
@@ -31,9 +31,9 @@ use crate::{Consensus, Options};
 
 /// A voter that has answered within this number of heartbeats is alive.
 const ALIVE_HEARTBEATS: u32 = 3;
-/// A voter keeps up if it is no further behind than one at this round trip may be. It then gets the rest within
-/// the time for which a transfer waits.
-const KEEPS_UP_LIKE: Duration = Duration::from_millis(250);
+/// A voter keeps up if it lags no more than a follower with this RTT may. It then receives the remaining entries
+/// within the time that a leader transfer waits for them.
+const MAX_LAG_RTT: Duration = Duration::from_millis(250);
 
 /// A node's election. Clones share it.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ pub(crate) struct SharedElection(Arc<Shared>);
 struct Shared {
     election: Mutex<Election>,
     /// A copy for requests, so that they never wait for a decision.
-    published: Mutex<Standing>,
+    published: Mutex<PublishedState>,
 }
 
 impl SharedElection {
@@ -55,12 +55,12 @@ impl SharedElection {
         Self(Arc::new(Shared { published: Mutex::new(election.standing), election: Mutex::new(election) }))
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> PublishedState {
         *self.0.published.lock()
     }
 
     /// Passes an event and its time to the election, and publishes the result.
-    pub(super) fn tell<T>(&self, event: impl FnOnce(&mut Election, Instant) -> T) -> T {
+    pub(super) fn update<T>(&self, event: impl FnOnce(&mut Election, Instant) -> T) -> T {
         let mut election = self.0.election.lock();
         let result = event(&mut election, Instant::now());
         *self.0.published.lock() = election.standing;
@@ -71,24 +71,24 @@ impl SharedElection {
     pub fn note_message(&self, vote: &RaftVote) {
         if vote.committed {
             let (term, leader) = (vote.leader_id.term, MemberId(vote.leader_id.voted_for));
-            self.tell(|election, now| election.on_leader_message(now, term, leader));
+            self.update(|election, now| election.on_leader_message(now, term, leader));
         }
     }
 
     /// Whether the engine may count a pre-vote that a voter has granted.
     pub fn counts(&self, grant: Grant, timing: Timing) -> bool {
-        self.tell(|election, now| election.on_grant(now, grant, timing))
+        self.update(|election, now| election.on_grant(now, grant, timing))
     }
 
-    /// Whether the transfer that this leader has begun is an operator's.
+    /// Whether an operator requested the transfer that this leader has begun.
     pub fn is_operators_transfer(&self) -> bool {
-        self.tell(|election, _| election.appointment.is_some_and(|appointment| appointment.by_operator))
+        self.update(|election, _| election.last_transfer.is_some_and(|last_transfer| last_transfer.by_operator))
     }
 }
 
-/// Ticks twice in each heartbeat interval, less often on a settled follower, and at once when the leader's process has
-/// ended. Never returns. The receiver of `moves` must pause the writes, and transfer the leadership to each voter that
-/// it gets.
+/// Ticks twice in each heartbeat interval, less often on a follower with a fresh lease, and at once when the
+/// leader's process has ended. Never returns. The receiver of `moves` must pause the writes, and transfer the
+/// leadership to each voter that it gets.
 pub async fn drive(consensus: Consensus, metrics: Arc<Metrics>, moves: mpsc::Sender<(MemberId, Advantage)>) {
     let heartbeat = consensus.timing().heartbeat;
     let ticking = async {
@@ -119,7 +119,7 @@ async fn tick(consensus: &Consensus, metrics: &Metrics, moves: &mpsc::Sender<(Me
         consensus.inner.log_ends.lock().note(cluster.last_log);
     }
 
-    let actions = consensus.inner.election.tell(|election, now| election.on_tick(now, random, &cluster));
+    let actions = consensus.inner.election.update(|election, now| election.on_tick(now, random, &cluster));
     let name = |id| consensus.view().name_of(id).to_owned();
     for action in actions {
         match action {
@@ -131,7 +131,7 @@ async fn tick(consensus: &Consensus, metrics: &Metrics, moves: &mpsc::Sender<(Me
                 consensus.log_event(&format!("Handing over to {}, {why}", name(to)));
                 consensus.transfer(to, false).await;
             }
-            // If the last move is still under way, the election asks again after its pause.
+            // If the last move is still in flight, the election retries after its backoff.
             Action::Move(to, advantage) => drop(moves.try_send((to, advantage))),
             Action::AnnounceTurn(of) => {
                 consensus.log_event(&format!("Waiting for {} to become leader", name(of)))
@@ -144,7 +144,7 @@ async fn tick(consensus: &Consensus, metrics: &Metrics, moves: &mpsc::Sender<(Me
 /// The events that come from the transport and from the node.
 impl Consensus {
     /// The reply to a pre-vote. `None` if a leader is alive.
-    pub(crate) async fn answer_pre_vote(
+    pub(crate) async fn handle_pre_vote(
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> Result<Option<VoteResponse<TypeConfig>>, String> {
@@ -160,31 +160,31 @@ impl Consensus {
             has_same_log: self.inner.log.last_id() == its_log,
         };
         let cluster = self.cluster();
-        Ok(match self.inner.election.tell(|election, now| election.on_pre_vote(now, request, &cluster)) {
-            Answer::LeaderIsAlive => None,
-            answer => Some(VoteResponse { vote_granted: answer == Answer::Grant, ..response }),
+        Ok(match self.inner.election.update(|election, now| election.on_pre_vote(now, request, &cluster)) {
+            PreVoteDecision::LeaderIsAlive => None,
+            answer => Some(VoteResponse { vote_granted: answer == PreVoteDecision::Grant, ..response }),
         })
     }
 
     /// The reply to a request for a vote. `None` if a leader is alive.
-    pub(crate) async fn answer_vote(
+    pub(crate) async fn handle_vote(
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> Result<Option<VoteResponse<TypeConfig>>, String> {
         let (engine, is_transfer) = (self.engine(), request.leadership_transfer);
-        if !self.inner.election.tell(|election, now| election.on_vote(now, is_transfer, &engine)) {
+        if !self.inner.election.update(|election, now| election.on_vote(now, is_transfer, &engine)) {
             return Ok(None);
         }
         self.inner.raft.vote(request).await.map(Some).map_err(|error| error.to_string())
     }
 
-    /// What this node says about itself in its pings.
+    /// The priority and the RTTs that this node advertises in its pings.
     pub(crate) fn candidacy(&self) -> Option<pb::Candidacy> {
-        let distances = self.pool().distances().to_answering_voters().into_iter();
-        let distances =
-            distances.map(|(id, time)| pb::Distance { member: id.0, microseconds: time.as_micros() as u64 });
-        let candidacy = pb::Candidacy { priority: self.options().priority, distances: distances.collect() };
-        Policy(self.options().policy).places().then_some(candidacy)
+        let rtts = self.pool().rtts().to_answering_voters().into_iter();
+        let rtts =
+            rtts.map(|(id, time)| pb::Distance { member: id.0, microseconds: time.as_micros() as u64 });
+        let candidacy = pb::Candidacy { priority: self.options().priority, distances: rtts.collect() };
+        Policy(self.options().policy).uses_placement().then_some(candidacy)
     }
 
     pub fn note_ping(&self, from: MemberId, ping: pb::Ping) {
@@ -192,55 +192,55 @@ impl Consensus {
             peer.health().note_clock(ping.time_ms, self.inner.clock.now_ms());
         }
         let candidacy = ping.candidacy.map(|pb::Candidacy { priority, distances }| {
-            let distances =
-                distances.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
-            Candidacy { priority, distances: distances.collect() }
+            let rtts =
+                rtts.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
+            Candidacy { priority, rtts: rtts.collect() }
         });
-        self.inner.election.tell(|election, now| election.on_ping(now, from, candidacy));
+        self.inner.election.update(|election, now| election.on_ping(now, from, candidacy));
     }
 
     /// Notes that the leader of `term` has chosen `to` as the next one. One of the two is this node.
-    pub(crate) fn note_appointment(&self, term: Term, to: MemberId, by_operator: bool) {
+    pub(crate) fn note_transfer(&self, term: Term, to: MemberId, by_operator: bool) {
         self.inner
             .election
-            .tell(|election, _| election.on_appointment(Appointment { term, to, by_operator }));
+            .update(|election, _| election.on_transfer(LeaderTransfer { term, to, by_operator }));
     }
 
     /// Asks `to` to take over. An operator may also choose this node, which then stays the leader.
     pub async fn transfer(&self, to: MemberId, by_operator: bool) {
-        self.note_appointment(self.term(), to, by_operator);
+        self.note_transfer(self.term(), to, by_operator);
         if to != self.me() {
-            self.note_handover(self.term());
+            self.note_transfer_started(self.term());
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().transfer_leader(to.0).await;
         }
     }
 
-    /// Why this node leads. `None` if it does not.
+    /// The reason why this node leads. `None` if it does not.
     pub fn reason_to_lead(&self) -> Option<Reason> {
         let cluster = (self.leader() == Some(self.me())).then(|| self.cluster())?;
-        Some(self.inner.election.tell(|election, now| election.reason(now, &cluster)))
+        Some(self.inner.election.update(|election, now| election.reason(now, &cluster)))
     }
 
     /// Notes whether a condition holds that makes this node a bad leader.
     pub fn set_condition(&self, condition: Condition, holds: bool) {
-        self.inner.election.tell(|election, _| election.on_condition(condition, holds));
+        self.inner.election.update(|election, _| election.on_condition(condition, holds));
     }
 
     pub fn has_condition(&self, condition: Condition) -> bool {
         self.inner.election.standing().conditions.holds(condition)
     }
 
-    /// The voter that should take over from this leader, if one could lead at once.
+    /// The voter to which this leader should transfer leadership, if one could lead immediately.
     pub fn successor(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner.election.tell(|election, now| election.successor(now, &cluster))
+        self.inner.election.update(|election, now| election.successor(now, &cluster))
     }
 
-    /// The voter that should take over after a pause of the writes.
+    /// The best transferee if writes are paused first, which lets a slightly lagging voter catch up.
     pub fn best_heir(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner.election.tell(|election, now| election.best_heir(now, &cluster))
+        self.inner.election.update(|election, now| election.best_heir(now, &cluster))
     }
 
     /// Whether this voter answers this leader, and has the entries that it can have by now.
@@ -254,7 +254,7 @@ impl Consensus {
     }
 }
 
-/// The facts.
+/// The inputs of the decisions.
 impl Consensus {
     pub(crate) fn engine(&self) -> Engine {
         self.engine_of(&self.inner.raft.metrics().borrow_watched())
@@ -279,7 +279,7 @@ impl Consensus {
         let (view, engine) = (self.view(), self.engine());
         let leads = view.leader == Some(self.me());
         let alive_for = engine.timing.allow(engine.timing.heartbeat * ALIVE_HEARTBEATS, 1);
-        let long_due = self.inner.log_ends.lock().due(view.last_log, KEEPS_UP_LIKE);
+        let long_due = self.inner.log_ends.lock().due(view.last_log, MAX_LAG_RTT);
         let voter = |member: &MemberView| {
             let is_caught_up = leads && member.matched >= member.due && member.answered_within(alive_for);
             let lags_little =
@@ -291,7 +291,7 @@ impl Consensus {
                 is_unreachable: member.unreachable,
                 is_caught_up,
                 keeps_up: is_caught_up || lags_little,
-                distance: self.pool().distances().shortest(member.id),
+                min_rtt: self.pool().rtts().shortest(member.id),
                 round_trip: member.round_trip,
             }
         };

@@ -1,10 +1,10 @@
 //! Answers one question: should this node lead?
 //!
-//! The node reports each [`Condition`] that speaks against it, and the worst one is its [`Fitness`]. A node that is not
-//! `Able` declines a transfer, campaigns only as a last resort, and hands over if another voter is better off. It still votes and
-//! acknowledges entries, because its log is correct.
+//! The node reports each [`Condition`] that makes it a bad leader, and the worst one is its [`Fitness`]. A node that
+//! is not `Fit` declines a transfer, campaigns only as a last resort, and transfers leadership if another voter is
+//! in better condition. It still votes and acknowledges entries, because its log is correct.
 
-/// Something that makes a node a bad leader, the worst first.
+/// A condition that makes a node a bad leader. The variants are ordered from worst to mildest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// Its state differs from the other nodes' state, so it would spread wrong data in its snapshots.
@@ -44,13 +44,13 @@ impl Conditions {
     }
 
     pub(super) fn fitness(self) -> Fitness {
-        WORST_FIRST.into_iter().find(|condition| self.holds(*condition)).map_or(Fitness::Able, Fitness::Unfit)
+        WORST_FIRST.into_iter().find(|condition| self.holds(*condition)).map_or(Fitness::Fit, Fitness::Unfit)
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitness {
-    Able,
+    Fit,
     Unfit(Condition),
 }
 
@@ -58,7 +58,7 @@ impl Fitness {
     /// The silence, in leases, after which even an unfit node asks for votes.
     pub(super) fn leases_before_campaign(self) -> Option<u32> {
         match self {
-            Fitness::Able => None,
+            Fitness::Fit => None,
             // As the leader it serves nobody, and only gives its log to another node.
             Fitness::Unfit(Condition::StateDiffers) => Some(20),
             // That is enough time for the other nodes to hold an election.
@@ -66,16 +66,16 @@ impl Fitness {
         }
     }
 
-    /// Why a successor is better, if this leader must hand over at once.
-    pub(super) fn reason_to_hand_over(self) -> Option<&'static str> {
+    /// The reason why another voter is better, if this leader must transfer leadership immediately.
+    pub(super) fn reason_to_transfer(self) -> Option<&'static str> {
         match self {
             Fitness::Unfit(Condition::OnlyDiskStalled) => Some("whose disk answers"),
             Fitness::Unfit(Condition::LosesLargePackets) => Some("whose large packets arrive"),
             Fitness::Unfit(Condition::DiskLow) => Some("whose disk has more room"),
-            // The node hands over by itself, after it has answered the writes under way.
+            // The node transfers leadership by itself, after it has responded to the writes in flight.
             Fitness::Unfit(Condition::StateDiffers | Condition::Stopping) => None,
             // If all disks are stalled, no other voter is better.
-            Fitness::Unfit(Condition::DiskStalled) | Fitness::Able => None,
+            Fitness::Unfit(Condition::DiskStalled) | Fitness::Fit => None,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The rules of a leader: when it falls silent, when it hands over, and to whom.
+//! The rules of a leader: when it stops sending, when it transfers leadership, and to which voter.
 //!
-//! An unfit leader hands over at once. A fit one stays, unless another voter has been clearly better for a while
-//! (`placement`), or its policy is the bully's. An operator's choice overrules the placement.
+//! An unfit leader transfers leadership immediately. A fit one stays, unless another voter has been clearly better
+//! for a while (`placement`), or its policy is the bully algorithm. An operator's choice overrules the placement.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,33 +14,33 @@ use bellwether_base::types::{MemberId, Term};
 use super::cluster::{Cluster, Voter};
 use super::{Action, Advantage, Condition, Election, Fitness};
 
-/// The pause after a transfer that failed. It doubles up to the maximum, because a transfer stops all writes
-/// until a node leads.
-pub(super) const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
-const MAX_TRANSFER_PAUSE: Duration = Duration::from_secs(60);
+/// The backoff after a failed transfer. It doubles up to the maximum, because a transfer stops all writes until a
+/// node leads.
+pub(super) const TRANSFER_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_TRANSFER_BACKOFF: Duration = Duration::from_secs(60);
 
 /// A voter that needs the leadership handed back within this time has failed again. Its advantage must then last
 /// twice as long each time, up to the maximum, so that a node in a crash loop stays a follower.
-const SOON_AGAIN: Duration = Duration::from_secs(300);
+const FLAPPING_WINDOW: Duration = Duration::from_secs(300);
 const MAX_PROBATION: Duration = Duration::from_secs(20);
 
-/// The term that this node leads together with other voters.
-pub(super) struct Office {
+/// The state of a leader during one term. It exists only if the cluster has other voters.
+pub(super) struct LeaderState {
     term: Term,
     since: Instant,
-    /// The voters that would be better leaders, each with the time since which that holds without a break.
-    rivals: BTreeMap<MemberId, Instant>,
+    /// The voters that would be better leaders, each with the time since which it has been better continuously.
+    better_voters: BTreeMap<MemberId, Instant>,
 }
 
-/// The leader of `term` has chosen `to` as the next one.
+/// A leader transfer: the leader of `term` has chosen `to` as the transferee.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Appointment {
+pub(super) struct LeaderTransfer {
     pub term: Term,
     pub to: MemberId,
     pub by_operator: bool,
 }
 
-/// Why this node is the leader.
+/// The reason why this node is the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     OnlyVoter,
@@ -54,7 +54,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The name for programs.
+    /// The machine-readable name.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::OnlyVoter => "only-voter",
@@ -97,75 +97,75 @@ impl Election {
         }
 
         // A node can lose one term and win the next between two ticks, and must not stay silent then.
-        let office = self.office.take().filter(|office| office.term == engine.term);
-        let new = || Office { term: engine.term, since: now, rivals: BTreeMap::new() };
-        self.office = (engine.leads && !engine.is_alone).then(|| office.unwrap_or_else(new));
+        let leader_state = self.leader_state.take().filter(|leader_state| leader_state.term == engine.term);
+        let new = || LeaderState { term: engine.term, since: now, better_voters: BTreeMap::new() };
+        self.leader_state = (engine.leads && !engine.is_alone).then(|| leader_state.unwrap_or_else(new));
 
-        let led_for = self.office.as_ref().map_or(Duration::ZERO, |office| now - office.since);
+        let led_for = self.leader_state.as_ref().map_or(Duration::ZERO, |leader_state| now - leader_state.since);
         // The followers of a new leader must store its vote before they answer.
         let first_answers = engine.timing.allow(cluster.vote_time, 2);
         let unanswered =
             engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
-        // A leader whose large packets are lost cannot hand over, because no follower has its whole log.
+        // A leader whose large packets are lost cannot transfer leadership, because no follower has its whole log.
         self.standing.is_silent = !engine.timing.check_quorum().may_send(unanswered)
             || self.standing.conditions.holds(Condition::LosesLargePackets);
     }
 
-    /// A majority follows this node: hands over if another voter should lead.
+    /// Returns a leader transfer if another voter should lead. Called only while a majority follows this node.
     pub(super) fn lead(&mut self, now: Instant, cluster: &Cluster) -> Option<Action> {
         assert!(cluster.engine.leads, "only the engine makes a leader");
-        let rivals = self.rivals(now, cluster);
+        let better_voters = self.better_voters(now, cluster);
         let repeats = |to: MemberId| {
-            let recent = self.given_way.filter(|(last, at, _)| *last == to && now - *at < SOON_AGAIN);
+            let recent = self.last_move.filter(|(last, at, _)| *last == to && now - *at < FLAPPING_WINDOW);
             recent.map_or(0, |(.., times)| times)
         };
-        let repeats = rivals.first().map_or(0, |(to, _)| repeats(*to));
+        let repeats = better_voters.first().map_or(0, |(to, _)| repeats(*to));
 
-        let since = &mut self.office.as_mut()?.rivals;
-        *since = rivals.iter().map(|(id, _)| (*id, since.get(id).copied().unwrap_or(now))).collect();
+        let since = &mut self.leader_state.as_mut()?.better_voters;
+        *since = better_voters.iter().map(|(id, _)| (*id, since.get(id).copied().unwrap_or(now))).collect();
         let probation =
-            |it: &Advantage| it.must_last().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION);
-        let lasting = rivals.first().filter(|(id, advantage)| now - since[id] >= probation(advantage));
+            |it: &Advantage| it.min_duration().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION);
+        let lasting = better_voters.first().filter(|(id, advantage)| now - since[id] >= probation(advantage));
 
         let action = match self.standing.fitness() {
-            Fitness::Able if self.policy.is_bully() => {
+            Fitness::Fit if self.policy.is_bully() => {
                 Action::Transfer(self.bully(now, cluster)?, "which ranks higher")
             }
-            Fitness::Able => lasting.map(|(to, advantage)| Action::Move(*to, *advantage))?,
-            unfit => Action::Transfer(self.successor(now, cluster)?, unfit.reason_to_hand_over()?),
+            Fitness::Fit => lasting.map(|(to, advantage)| Action::Move(*to, *advantage))?,
+            unfit => Action::Transfer(self.successor(now, cluster)?, unfit.reason_to_transfer()?),
         };
-        // During a joint change, the successor may be about to lose its vote.
+        // During a joint change, the transferee may be about to lose its vote.
         if now < self.transfer_after || cluster.is_joint {
             return None;
         }
 
         if let Action::Move(to, _) = action {
-            self.given_way = Some((to, now, repeats + 1));
+            self.last_move = Some((to, now, repeats + 1));
         }
-        self.transfer_after = now + self.transfer_pause;
-        self.transfer_pause = (self.transfer_pause * 2).min(MAX_TRANSFER_PAUSE);
+        self.transfer_after = now + self.transfer_backoff;
+        self.transfer_backoff = (self.transfer_backoff * 2).min(MAX_TRANSFER_BACKOFF);
         Some(action)
     }
 
     /// The voters that should lead instead of this node, the best first.
-    fn rivals(&self, now: Instant, cluster: &Cluster) -> Vec<(MemberId, Advantage)> {
+    fn better_voters(&self, now: Instant, cluster: &Cluster) -> Vec<(MemberId, Advantage)> {
         let Some(placement) = self.placement(now, cluster).filter(|_| !self.is_operators_choice()) else {
             return Vec::new();
         };
-        // A leader that was handed its office is where it was meant to be.
-        let failed = self.predecessor.filter(|_| self.appointment.is_none_or(|it| it.to != self.me));
+        // A leader that received a transfer was chosen deliberately, so the site of its predecessor is irrelevant.
+        let failed = self.predecessor.filter(|_| self.last_transfer.is_none_or(|it| it.to != self.me));
         let advantage = |voter: &Voter| {
             let counts = |it: &Advantage| self.moves_by_distance || matches!(it, Advantage::Priority { .. });
             placement.advantage_of(voter.id, failed).filter(counts)
         };
 
-        let better = self.heirs(cluster).filter(|voter| advantage(voter).is_some());
+        let better = self.transfer_candidates(cluster).filter(|voter| advantage(voter).is_some());
         let better = placement.order(self.policy.order(better)).into_iter();
         better.filter_map(|voter| Some((voter.id, advantage(voter)?))).collect()
     }
 
     /// The other voters that could lead after a short pause of the writes.
-    fn heirs<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> + Clone {
+    fn transfer_candidates<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Voter> + Clone {
         cluster.voters.iter().filter(|voter| voter.id != self.me && voter.is_fit && voter.keeps_up)
     }
 
@@ -175,14 +175,14 @@ impl Election {
             .filter(|successor| self.comes_first(now, cluster, *successor) == Some(true))
     }
 
-    /// The voter that should take over from this leader. `None` unless some voter could lead at once.
+    /// The voter to which this leader should transfer leadership. `None` unless some voter could lead immediately.
     pub(super) fn successor(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
-        let first = *self.policy.order(self.heirs(cluster)).iter().find(|voter| voter.is_caught_up)?;
+        let first = *self.policy.order(self.transfer_candidates(cluster)).iter().find(|voter| voter.is_caught_up)?;
         let Some(placement) = self.placement(now, cluster) else { return Some(first.id) };
 
         // Chance decides which voter has acknowledged the last entry so far. So a better voter is worth the
         // moment for which the transfer then waits for its entries.
-        let best = placement.best(self.policy.order(self.heirs(cluster)));
+        let best = placement.best(self.policy.order(self.transfer_candidates(cluster)));
         let successor = best.iter().find(|voter| voter.is_caught_up).or(best.first()).map(|voter| voter.id);
         assert!(
             successor.is_some_and(|id| id != self.me),
@@ -191,23 +191,23 @@ impl Election {
         successor
     }
 
-    /// The voter that should take over after a pause of the writes.
+    /// The best transferee if writes are paused first, which lets a slightly lagging voter catch up.
     pub(super) fn best_heir(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
-        let heirs = self.policy.order(self.heirs(cluster));
-        let best = self.placement(now, cluster).map_or(heirs.clone(), |placement| placement.best(heirs));
+        let transfer_candidates = self.policy.order(self.transfer_candidates(cluster));
+        let best = self.placement(now, cluster).map_or(transfer_candidates.clone(), |placement| placement.best(transfer_candidates));
         best.first().map(|voter| voter.id)
     }
 
-    /// A leader has chosen the next one: this node as the leader, or the leader that hands over to this node.
-    pub(super) fn on_appointment(&mut self, appointment: Appointment) {
-        self.appointment = Some(appointment);
+    /// Records a leader transfer from or to this node.
+    pub(super) fn on_transfer(&mut self, last_transfer: LeaderTransfer) {
+        self.last_transfer = Some(last_transfer);
     }
 
     fn is_operators_choice(&self) -> bool {
-        self.appointment.is_some_and(|it| it.to == self.me && it.by_operator)
+        self.last_transfer.is_some_and(|it| it.to == self.me && it.by_operator)
     }
 
-    /// Why this node leads, provided that it does.
+    /// The reason why this node leads. The caller has checked that it does.
     pub(super) fn reason(&self, now: Instant, cluster: &Cluster) -> Reason {
         if cluster.engine.is_alone {
             return Reason::OnlyVoter;
@@ -219,8 +219,8 @@ impl Election {
             return Reason::Operator;
         }
 
-        // As long as a rival waits for its move, only the past explains this leader.
-        if let Some(placement) = self.placement(now, cluster).filter(|_| self.rivals(now, cluster).is_empty())
+        // While a better voter waits for a transfer, the only reason is how this node became leader.
+        if let Some(placement) = self.placement(now, cluster).filter(|_| self.better_voters(now, cluster).is_empty())
         {
             let mut others = cluster.voters.iter().filter(|voter| voter.id != self.me);
             if others.clone().any(|voter| placement.defers_to(voter.id)) {
@@ -231,10 +231,10 @@ impl Election {
             {
                 return Reason::Priority(self.priority);
             }
-            if let Some(distance) = placement.outstanding_distance() {
-                return Reason::Distance(distance);
+            if let Some(min_rtt) = placement.lowest_quorum_rtt() {
+                return Reason::Distance(min_rtt);
             }
         }
-        if self.appointment.is_some_and(|it| it.to == self.me) { Reason::Handover } else { Reason::Election }
+        if self.last_transfer.is_some_and(|it| it.to == self.me) { Reason::Handover } else { Reason::Election }
     }
 }

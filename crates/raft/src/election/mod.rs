@@ -1,16 +1,19 @@
-//! Decides when this node asks for votes, to whom it gives its own, and when it hands its leadership over.
+//! Decides when this node asks for votes, to which candidate it grants its own, and when it transfers leadership.
 //!
-//! Votes elect the leader, and openraft, the *engine*, counts them (Raft, section 5.2). Everything else is decided by one type,
-//! [`Election`], which reads no clock and sends no message. It is told the time, a random number and an event, and
-//! returns what to do. So `traces/` can run it without a network, and shows whole elections message by message.
+//! Votes elect the leader, and openraft, the *engine*, counts them (Raft, section 5.2). Everything else is decided
+//! by one type, [`Election`], which reads no clock and sends no message. It receives the time, a random number and
+//! an event, and returns actions. So `traces/` can run it without a network, and shows whole elections message by
+//! message.
 //!
 //! For example, node-1 leads three nodes and loses its power:
 //!
 //! 1. Node-2 has heard it last at 0 ms ([`Election::on_leader_message`]). For a *lease* of 350 ms, node-2 still
 //!    believes in that leader, and refuses other candidates.
 //! 2. After the lease and a random wait, [`Election::on_tick`] returns [`Action::Campaign`]. Node-2 first asks for
-//!    *pre-votes*, which change no term, so a node that is merely cut off disturbs nobody (Ongaro's thesis, section 9.6).
-//! 3. Node-3 hears no leader either, and the log of node-2 is as new as its own, so [`Election::on_pre_vote`] grants it.
+//!    *pre-votes*, which change no term, so a node that is merely cut off disturbs nobody (Ongaro's thesis, section
+//!    9.6).
+//! 3. Node-3 hears no leader either, and the log of node-2 is as new as its own, so [`Election::on_pre_vote`] grants
+//!    it.
 //! 4. Two of three would vote, so the engine asks for real votes ([`Election::on_vote`]), and node-2 leads.
 //!
 //! The candidates also have an order, in which each has its *rank*. Instead of waiting at random, they take *turns* by
@@ -19,7 +22,7 @@
 //!
 //! The rules for campaigns and votes are in this file, in that order, and those of a leader in `leading`. They use:
 //!
-//! - `cluster`, the facts that come with an event, and `standing`, the part of the state that other threads read;
+//! - `cluster`, the inputs of an event, and `standing`, the part of the state that other threads read;
 //! - `fitness`: whether this node should lead at all;
 //! - `policies` and `placement`: the order of the candidates, and `tie_break` for two that ask at once;
 //! - `election_time` and `check_quorum`: how long an election may take, and when a leader falls silent.
@@ -61,29 +64,29 @@ use self::election_time::election_time;
 pub use self::fitness::Condition;
 pub(crate) use self::fitness::Fitness;
 pub use self::leading::Reason;
-use self::leading::{Appointment, Office, TRANSFER_PAUSE};
+use self::leading::{LeaderTransfer, LeaderState, TRANSFER_BACKOFF};
 pub use self::placement::Advantage;
 use self::placement::{Candidacy, Pings, Placement};
 use self::policies::Policy;
 pub use self::standing::Leadership;
-use self::standing::{Contact, Standing};
+use self::standing::{Contact, PublishedState};
 use self::tie_break::TieBreak;
 use crate::timing::Timing;
 
 /// The time for which the other nodes leave the first election to the first rank. That node needs a moment on
 /// an idle machine, but seconds on a busy one.
-const FIRST_ELECTION: Duration = Duration::from_secs(10);
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest random part that is added to a slow election's time, as a fraction of it.
-const MAX_SPREAD: f64 = 0.5;
+const MAX_JITTER: f64 = 0.5;
 
-/// What the driver must do after a tick.
+/// An action that the driver must execute after a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     /// Ask for pre-votes, and for votes if a majority grants them.
     Campaign,
-    /// Hand the leadership to this voter at once. The text gives the reason, for the log.
+    /// Transfer leadership to this voter immediately. The string gives the reason, for the log.
     Transfer(MemberId, &'static str),
-    /// The same without a hurry: pause the writes first, so that none is left with an unknown outcome.
+    /// Transfer leadership gracefully: pause the writes first, so that none is left with an unknown outcome.
     Move(MemberId, Advantage),
     /// Log that it is this voter's turn.
     AnnounceTurn(MemberId),
@@ -96,7 +99,7 @@ enum Action {
 struct PreVote {
     candidate: MemberId,
     term: Term,
-    /// The engine's answer: true if the term is new, and the candidate's log at least as new as this node's.
+    /// The engine's response: true if the term is new, and the candidate's log at least as new as this node's.
     is_qualified: bool,
     /// True if both logs end with the same entry, so that this node could win just as well.
     has_same_log: bool,
@@ -112,16 +115,16 @@ pub(crate) struct Grant {
     pub has_same_log: bool,
 }
 
-/// The answer to a candidate.
+/// The response to a candidate's pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum PreVoteDecision {
     Grant,
     LeaderIsAlive,
     NotQualified,
     MyTurnFirst,
 }
 
-/// The state of one node's elections since its start.
+/// The election state of one node since it booted.
 struct Election {
     me: MemberId,
     policy: Policy,
@@ -129,7 +132,7 @@ struct Election {
     priority: u32,
     moves_by_distance: bool,
 
-    standing: Standing,
+    standing: PublishedState,
     pings: Pings,
     tie_break: TieBreak,
 
@@ -144,23 +147,23 @@ struct Election {
     /// this node's vote, and the end of the leader's process.
     quiet_since: Instant,
     /// The random part of that wait, from 0 to 1.
-    spread: f64,
+    jitter: f64,
     campaigned: Option<Instant>,
     /// With priority 0: the time since which this node knows that another voter could win as well.
     defers_since: Option<Instant>,
     /// The voter whose turn was logged last.
     announced: Option<MemberId>,
 
-    office: Option<Office>,
+    leader_state: Option<LeaderState>,
     /// The other node that led before the last leader.
     predecessor: Option<MemberId>,
     /// The last transfer from or to this node, until another node leads.
-    appointment: Option<Appointment>,
-    /// The last voter that this node has given way to, when, and how often in a row.
-    given_way: Option<(MemberId, Instant, u32)>,
-    /// The earliest time of the next transfer, and the pause after that one.
+    last_transfer: Option<LeaderTransfer>,
+    /// The target of this node's last [`Action::Move`], its time, and the number of consecutive moves to that voter.
+    last_move: Option<(MemberId, Instant, u32)>,
+    /// The earliest time of the next transfer, and the backoff after that one.
     transfer_after: Instant,
-    transfer_pause: Duration,
+    transfer_backoff: Duration,
 }
 
 impl Election {
@@ -170,7 +173,7 @@ impl Election {
             policy,
             priority: DEFAULT_LEADER_PRIORITY,
             moves_by_distance: true,
-            standing: Standing::new(me, now),
+            standing: PublishedState::new(me, now),
             pings: Pings::new(now),
             tie_break: TieBreak::default(),
             vote: None,
@@ -178,16 +181,16 @@ impl Election {
             led_term: 0,
             gone_leader: None,
             quiet_since: now,
-            spread: 0.0,
+            jitter: 0.0,
             campaigned: None,
             defers_since: None,
             announced: None,
-            office: None,
+            leader_state: None,
             predecessor: None,
-            appointment: None,
-            given_way: None,
+            last_transfer: None,
+            last_move: None,
             transfer_after: now,
-            transfer_pause: TRANSFER_PAUSE,
+            transfer_backoff: TRANSFER_BACKOFF,
         }
     }
 
@@ -199,20 +202,21 @@ impl Election {
         if self.standing.contact.is_none_or(|last| last.term <= term) {
             self.standing.contact = Some(Contact { term, leader, at: now, is_gone: false });
         }
-        self.appointment.take_if(|appointment| appointment.term < term && leader != self.me);
+        self.last_transfer.take_if(|last_transfer| last_transfer.term < term && leader != self.me);
     }
 
-    /// The leader's port has refused a connection, so its process has ended and its lease is void. `contact` was
-    /// its last message when the probe began. Returns false if that is old news, or if it has spoken since.
+    /// The leader's port has refused a connection, so its process has ended and its lease is void. `contact` was its
+    /// last message when the probe began. Returns false if this was already known, or if the leader has sent a
+    /// message since.
     fn on_port_closed(&mut self, contact: Contact) -> bool {
-        let is_news = self.standing.contact == Some(contact) && !contact.is_gone;
-        if is_news {
+        let is_new = self.standing.contact == Some(contact) && !contact.is_gone;
+        if is_new {
             self.standing.contact = Some(Contact { is_gone: true, ..contact });
         }
-        is_news
+        is_new
     }
 
-    /// Something has changed that decides whether this node should lead.
+    /// A condition that affects whether this node should lead has changed.
     fn on_condition(&mut self, condition: Condition, holds: bool) {
         self.standing.conditions.set(condition, holds);
     }
@@ -239,7 +243,8 @@ impl Election {
     fn restart_wait(&mut self, now: Instant, random: f64, leader: Option<MemberId>, engine: &Engine) {
         let (old, vote) = (self.vote.replace(engine.vote), engine.vote);
         if old.is_none() {
-            // This node does not know who led before its start, so its last vote counts as the first after a leader.
+            // This node does not know the leader from before its boot, so its last vote counts as the first after a
+            // leader.
             self.led_term = engine.term.saturating_sub(1);
         }
         // A node that has just voted gives its candidate the time to win.
@@ -248,7 +253,7 @@ impl Election {
                 old.is_none_or(|old| old.term < vote.term || old.term == vote.term && !old.committed),
                 "terms only grow, and each has at most one leader: {old:?} became {vote:?}"
             );
-            (self.quiet_since, self.spread) = (now, random);
+            (self.quiet_since, self.jitter) = (now, random);
             self.led_term = if vote.committed { vote.term } else { self.led_term };
         }
 
@@ -268,7 +273,7 @@ impl Election {
         }
         if leader.is_some_and(|leader| leader != self.me) {
             // The last transfer, if there was one, has succeeded.
-            self.transfer_pause = TRANSFER_PAUSE;
+            self.transfer_backoff = TRANSFER_BACKOFF;
         }
     }
 
@@ -283,27 +288,27 @@ impl Election {
         // A voter whose removal is not committed yet may be the only one that can win.
         let votes = cluster.engine.votes || !cluster.is_membership_committed;
         // A pre-vote and a vote take up to a step, and another campaign would cut them short.
-        let is_under_way = self.campaigned.is_some_and(|at| now - at < cluster.engine.timing.step());
-        if !votes || is_under_way || cluster.engine.leads {
+        let is_in_progress = self.campaigned.is_some_and(|at| now - at < cluster.engine.timing.step());
+        if !votes || is_in_progress || cluster.engine.leads {
             return None;
         }
 
-        (self.campaigned, self.spread) = (Some(now), random);
+        (self.campaigned, self.jitter) = (Some(now), random);
         Some(Action::Campaign)
     }
 
     /// Whether this node has waited long enough to ask for votes.
     fn is_due(&self, now: Instant, cluster: &Cluster) -> bool {
-        let (quiet, patience) = (now - self.quiet_since, self.patience(cluster));
+        let (quiet, campaign_delay) = (now - self.quiet_since, self.campaign_delay(cluster));
 
         // An unfit node lets the others try first, but its log may be the only one that can win.
         if let Some(leases) = self.standing.fitness().leases_before_campaign() {
-            return quiet > patience * leases;
+            return quiet > campaign_delay * leases;
         }
 
         // So does a node with priority 0, which may have to wait again in `on_grant`.
         let is_last_resort = self.placement(now, cluster).is_some_and(|placement| placement.is_last_resort());
-        if is_last_resort && quiet < time_for_others(patience, cluster.engine.timing) {
+        if is_last_resort && quiet < time_for_others(campaign_delay, cluster.engine.timing) {
             return false;
         }
 
@@ -314,7 +319,7 @@ impl Election {
             if first.id == self.me && cluster.engine.term == 0 {
                 return true;
             }
-            if first.id != self.me && !first.is_unreachable && quiet < FIRST_ELECTION {
+            if first.id != self.me && !first.is_unreachable && quiet < FIRST_ELECTION_TIMEOUT {
                 return false;
             }
         }
@@ -323,9 +328,9 @@ impl Election {
         // term has begun since, two nodes may disagree about the order, and only chance can then separate them.
         let has_just_ended = self.gone_leader.is_some() && cluster.engine.term <= self.led_term;
         if self.policy.takes_turns() || has_just_ended {
-            self.is_my_turn(now, patience, cluster)
+            self.is_my_turn(now, campaign_delay, cluster)
         } else {
-            quiet >= self.random_timeout(now, patience, cluster)
+            quiet >= self.random_timeout(now, campaign_delay, cluster)
         }
     }
 
@@ -335,15 +340,16 @@ impl Election {
         self.policy.order(self.candidates(cluster)).into_iter().min_by_key(priority)
     }
 
-    /// The time for which this node leaves the leader alone, or the election in which it has voted.
-    fn patience(&self, cluster: &Cluster) -> Duration {
+    /// The time for which this node does not campaign, so that it disrupts neither the leader nor the election in
+    /// which it has voted.
+    fn campaign_delay(&self, cluster: &Cluster) -> Duration {
         let Engine { term, vote, timing, .. } = cluster.engine;
         let election = election_time(timing, cluster.vote_time, term, self.led_term);
         if vote.committed || election <= timing.lease() {
             return timing.lease();
         }
         // Slow elections take much longer than the usual random wait, which would not keep two candidates apart.
-        election.mul_f64(1.0 + self.spread * MAX_SPREAD)
+        election.mul_f64(1.0 + self.jitter * MAX_JITTER)
     }
 
     /// The silence after which this node campaigns under `raft`. It is random, so that one node usually wins before
@@ -354,41 +360,41 @@ impl Election {
     /// the same for the best placed voter      350 ms + 50 ms
     /// after a start, a vote or a campaign     105 to 350 ms
     /// ```
-    fn random_timeout(&self, now: Instant, patience: Duration, cluster: &Cluster) -> Duration {
+    fn random_timeout(&self, now: Instant, campaign_delay: Duration, cluster: &Cluster) -> Duration {
         let Engine { vote, timing, is_alone, .. } = cluster.engine;
-        // The only voter has no rival.
+        // The only voter has no competitor.
         if is_alone && self.campaigned.is_none() {
             return Duration::ZERO;
         }
 
         // The lease protects a leader, so it does not apply after a start or during a quick election.
         let had_leader = vote.committed && self.last_leader.is_some();
-        let protected = if had_leader || patience > timing.lease() { patience } else { Duration::ZERO };
+        let protected = if had_leader || campaign_delay > timing.lease() { campaign_delay } else { Duration::ZERO };
         // A campaign that has failed begins the random wait again.
         let failed_after = self.campaigned.and_then(|at| at.checked_duration_since(self.quiet_since));
         let begins_after = protected.max(failed_after.unwrap_or_default());
         if had_leader && failed_after.is_none() {
             // The best placed voter gets a head start. It waits only until the other voters' leases are over, too.
             let candidates = self.policy.order(self.candidates(cluster));
-            let is_favourite =
-                self.shared_placement(now, cluster).is_some_and(|it| it.is_favourite(candidates));
+            let is_preferred =
+                self.shared_placement(now, cluster).is_some_and(|it| it.is_preferred(candidates));
             return begins_after
-                + if is_favourite { timing.heartbeat } else { timing.random_wait(self.spread) };
+                + if is_preferred { timing.heartbeat } else { timing.random_wait(self.jitter) };
         }
 
         // A campaign may be under way. It needs one round trip for the pre-votes, and one for the votes.
-        timing.allow(begins_after + timing.random_wait(self.spread), 2)
+        timing.allow(begins_after + timing.random_wait(self.jitter), 2)
     }
 
     /// The candidates have a step each, in rounds. So if the first one is refused because its log is behind, the
     /// second gets its chance.
-    fn is_my_turn(&self, now: Instant, patience: Duration, cluster: &Cluster) -> bool {
+    fn is_my_turn(&self, now: Instant, campaign_delay: Duration, cluster: &Cluster) -> bool {
         let (quiet, turns) = (now - self.quiet_since, self.order(now, cluster, self.candidates(cluster)));
         let Some(mine) = turns.iter().position(|voter| voter.id == self.me) else { return false };
 
         // A new cluster has no lease to wait for. Neither has an ended process, so the turns follow at once.
         let has_lease = cluster.engine.term > 0 && self.gone_leader.is_none();
-        let Some(waited) = quiet.checked_sub(if has_lease { patience } else { Duration::ZERO }) else {
+        let Some(waited) = quiet.checked_sub(if has_lease { campaign_delay } else { Duration::ZERO }) else {
             return false;
         };
         let steps = waited.as_nanos() / cluster.engine.timing.step().as_nanos();
@@ -401,22 +407,22 @@ impl Election {
         cluster.voters.iter().filter(move |voter| voter.is_fit && Some(voter.id) != lost)
     }
 
-    /// Says once for which node a policy with turns waits.
+    /// Logs once whose turn this node waits for, under a policy with turns.
     fn announce_turn(&mut self, now: Instant, cluster: &Cluster) -> Option<Action> {
-        let has_lease = cluster.engine.term > 0 && now - self.quiet_since < self.patience(cluster);
+        let has_lease = cluster.engine.term > 0 && now - self.quiet_since < self.campaign_delay(cluster);
         if !self.policy.takes_turns() || has_lease {
             return None;
         }
 
         let first = self.order(now, cluster, self.candidates(cluster)).first()?.id;
-        let is_news = first != self.me && self.announced.replace(first) != Some(first);
-        is_news.then_some(Action::AnnounceTurn(first))
+        let is_new = first != self.me && self.announced.replace(first) != Some(first);
+        is_new.then_some(Action::AnnounceTurn(first))
     }
 
     /// Returns whether the engine may count a pre-vote that was granted.
     fn on_grant(&mut self, now: Instant, grant: Grant, timing: Timing) -> bool {
         // A voter with a higher priority could win as well, but may only just have started, and needs its time.
-        let defers = self.policy.places() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;
+        let defers = self.policy.uses_placement() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;
         if defers && grant.has_same_log {
             let since = *self.defers_since.get_or_insert(now);
             if now - since < time_for_others(timing.lease(), timing) {
@@ -428,35 +434,35 @@ impl Election {
 
     // ---- voting
 
-    /// Answers a pre-vote. The answer binds this node to nothing, so it is not stored.
-    fn on_pre_vote(&mut self, now: Instant, request: PreVote, cluster: &Cluster) -> Answer {
+    /// Answers a pre-vote. The response binds this node to nothing, so it is not stored.
+    fn on_pre_vote(&mut self, now: Instant, request: PreVote, cluster: &Cluster) -> PreVoteDecision {
         let engine = &cluster.engine;
         // A winner counts as alive until its first heartbeats are answered, or until it falls silent without that.
         let has_just_won = engine.leads && engine.quorum_acked_ago.is_none() && !self.standing.is_silent;
         // A candidate that has lost only its own link must not depose a leader that works.
         if self.standing.protects_leader(now, engine) || has_just_won {
-            return Answer::LeaderIsAlive;
+            return PreVoteDecision::LeaderIsAlive;
         }
         // A leader must have every committed entry (Raft, section 5.4.1).
         if !request.is_qualified {
-            return Answer::NotQualified;
+            return PreVoteDecision::NotQualified;
         }
 
         let Some(comes_first) = self.comes_first(now, cluster, request.candidate) else {
-            return Answer::Grant;
+            return PreVoteDecision::Grant;
         };
         // If this node is asking at the same time, both would win the pre-vote and then split the votes.
         if comes_first {
             self.tie_break.let_go_first(now, request.term);
-            return Answer::Grant;
+            return PreVoteDecision::Grant;
         }
 
         // A policy with turns promises the leadership to the earlier rank, even if the later one was faster.
-        let could_win = request.has_same_log && self.standing.fitness() == Fitness::Able;
+        let could_win = request.has_same_log && self.standing.fitness() == Fitness::Fit;
         if self.policy.takes_turns() && could_win && self.tie_break.objects(request.term) {
-            return Answer::MyTurnFirst;
+            return PreVoteDecision::MyTurnFirst;
         }
-        Answer::Grant
+        PreVoteDecision::Grant
     }
 
     /// Whether the engine may consider a request for a vote. It then gives one vote in each term, and only to a
@@ -476,11 +482,11 @@ impl Election {
     /// `None` under a policy that knows only the names.
     fn placement<'a>(&'a self, now: Instant, cluster: &'a Cluster) -> Option<Placement<'a>> {
         let Self { me, priority: my_priority, last_leader, ref pings, .. } = *self;
-        self.policy.places().then_some(Placement { now, me, my_priority, last_leader, pings, cluster })
+        self.policy.uses_placement().then_some(Placement { now, me, my_priority, last_leader, pings, cluster })
     }
 
-    /// The same, if all other voters use it, too. Turns and ties need one order on all nodes, or two nodes would each
-    /// go first, and split the votes.
+    /// The placement, but only if all other voters use it too. Turns and ties need one order on all nodes, or two
+    /// nodes would each go first, and split the votes.
     fn shared_placement<'a>(&'a self, now: Instant, cluster: &'a Cluster) -> Option<Placement<'a>> {
         self.placement(now, cluster).filter(Placement::is_shared)
     }
@@ -507,6 +513,6 @@ impl Election {
 }
 
 /// The time in which every other voter has had its chance: the lease, the longest random wait, and an election.
-fn time_for_others(patience: Duration, timing: Timing) -> Duration {
-    patience + timing.random_wait(1.0) + timing.step()
+fn time_for_others(campaign_delay: Duration, timing: Timing) -> Duration {
+    campaign_delay + timing.random_wait(1.0) + timing.step()
 }

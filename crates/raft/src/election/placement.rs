@@ -25,21 +25,21 @@ use super::cluster::{Cluster, Voter};
 
 /// Round trips are equal within this time, which is more than a busy machine adds, or within a fifth.
 const NOISE: Duration = Duration::from_millis(5);
-/// A move pauses writes, so a leader gives way only to a voter that is this many times nearer to a majority, and
-/// nearer by this time. Jitter does not reach the factor, and a LAN does not reach the time.
+/// A move pauses writes, so a leader transfers leadership only to a voter that is this many times nearer to a
+/// majority, and nearer by this time. Jitter does not reach the factor, and a LAN does not reach the time.
 const CLEAR_FACTOR: u32 = 2;
 const CLEAR_GAIN: Duration = Duration::from_millis(10);
 /// The time for which a ping counts. It outlasts the election that follows the sender's crash.
-const PING_LIFE: Duration = Duration::from_secs(5);
-/// The time for which the last ping of a failed voter still tells who its neighbours are.
-const SITE_MEMORY: Duration = Duration::from_secs(300);
+const PING_TTL: Duration = Duration::from_secs(5);
+/// The time for which the last ping of a failed voter is kept to identify its neighbours.
+const CANDIDACY_RETENTION: Duration = Duration::from_secs(300);
 
-/// What a voter says about itself.
+/// The priority and the RTTs that a voter advertises in its pings.
 #[derive(Clone, Debug)]
 pub(super) struct Candidacy {
     pub priority: u32,
     /// The round trips to the voters that answer it.
-    pub distances: BTreeMap<MemberId, Duration>,
+    pub rtts: BTreeMap<MemberId, Duration>,
 }
 
 /// The reason why another voter should lead instead of this node.
@@ -53,13 +53,13 @@ pub enum Advantage {
         its: Duration,
         mine: Duration,
     },
-    /// It is beside the leader that has failed, and no farther from a majority.
+    /// It is in the same site as the leader that has failed, and no farther from a majority.
     Site,
 }
 
 impl Advantage {
     /// The time for which it must last, so that a node that crashes at once, or a passing congestion, gets no move.
-    pub(super) fn must_last(self) -> Duration {
+    pub(super) fn min_duration(self) -> Duration {
         match self {
             Advantage::Priority { .. } => Duration::from_secs(5),
             Advantage::Distance { .. } | Advantage::Site => Duration::from_secs(10),
@@ -101,8 +101,8 @@ impl Pings {
     }
 
     pub fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
-        self.heard.retain(|_, at| now - *at <= PING_LIFE);
-        self.candidacies.retain(|_, (at, _)| now - *at <= SITE_MEMORY);
+        self.heard.retain(|_, at| now - *at <= PING_TTL);
+        self.candidacies.retain(|_, (at, _)| now - *at <= CANDIDACY_RETENTION);
 
         self.heard.insert(from, now);
         self.candidacies.extend(candidacy.map(|candidacy| (from, (now, candidacy))));
@@ -110,11 +110,11 @@ impl Pings {
 
     fn candidacy(&self, now: Instant, voter: MemberId) -> Option<&Candidacy> {
         let (at, candidacy) = self.candidacies.get(&voter)?;
-        (now - *at <= PING_LIFE).then_some(candidacy)
+        (now - *at <= PING_TTL).then_some(candidacy)
     }
 
-    fn last_distance(&self, from: MemberId, to: MemberId) -> Option<Duration> {
-        self.candidacies.get(&from)?.1.distances.get(&to).copied()
+    fn last_rtt(&self, from: MemberId, to: MemberId) -> Option<Duration> {
+        self.candidacies.get(&from)?.1.rtts.get(&to).copied()
     }
 
     pub fn priority(&self, now: Instant, voter: MemberId) -> u32 {
@@ -122,7 +122,7 @@ impl Pings {
     }
 }
 
-/// The voters' priorities and distances at one moment.
+/// The voters' priorities and RTTs at one moment.
 pub(super) struct Placement<'a> {
     pub now: Instant,
     pub me: MemberId,
@@ -146,32 +146,32 @@ impl Placement<'_> {
         ordered
     }
 
-    /// Those of these voters between which only the names can decide.
+    /// The best of these voters. They are tied, so only their names can decide between them.
     pub fn best<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
         let rank = |voter: &Voter| (self.is_present(voter.id), self.priority(voter.id));
         let highest = voters.iter().map(|voter| rank(voter)).max();
         voters.retain(|voter| Some(rank(voter)) == highest);
 
-        let nearest = keep_nearest(&mut voters, |voter| self.to_majority(voter.id));
+        let nearest = keep_nearest(&mut voters, |voter| self.quorum_rtt(voter.id));
 
         // A badly placed leader says nothing about the clients: it may only have had the lowest name.
         let was_badly_placed = |leader: &MemberId| {
-            self.to_majority(*leader).zip(nearest).is_some_and(|(its, nearest)| is_clearly_less(nearest, its))
+            self.quorum_rtt(*leader).zip(nearest).is_some_and(|(its, nearest)| is_clearly_less(nearest, its))
         };
         if let Some(leader) = self.last_leader.filter(|leader| !was_badly_placed(leader)) {
-            keep_nearest(&mut voters, |voter| self.between(voter.id, leader));
+            keep_nearest(&mut voters, |voter| self.rtt_between(voter.id, leader));
         }
         voters
     }
 
     /// Whether this node is the first of these candidates for a better reason than its name.
-    pub fn is_favourite(&self, mut candidates: Vec<&Voter>) -> bool {
+    pub fn is_preferred(&self, mut candidates: Vec<&Voter>) -> bool {
         candidates.retain(|voter| self.is_present(voter.id));
         let (all, best) = (candidates.len(), self.best(candidates));
         best.len() < all && best[0].id == self.me
     }
 
-    /// Whether this node has priority 0, and another voter that runs has not.
+    /// Whether this node has priority 0, while another running voter has a higher one.
     pub fn is_last_resort(&self) -> bool {
         self.cluster.voters.iter().any(|voter| self.is_present(voter.id) && self.defers_to(voter.id))
     }
@@ -185,8 +185,8 @@ impl Placement<'_> {
     /// whose failure this node was elected.
     pub fn advantage_of(&self, voter: MemberId, failed: Option<MemberId>) -> Option<Advantage> {
         let (its, mine) = (self.priority(voter), self.my_priority);
-        // A voter that reaches no majority would lose the election. An older version does not say.
-        let is_cut_off = self.candidacy(voter).is_some() && self.to_majority(voter).is_none();
+        // A voter that reaches no majority would lose the election. An older version does not report its RTTs.
+        let is_cut_off = self.candidacy(voter).is_some() && self.quorum_rtt(voter).is_none();
         if its < mine || is_cut_off || !self.is_present(voter) {
             return None;
         }
@@ -194,7 +194,7 @@ impl Placement<'_> {
             return Some(Advantage::Priority { its, mine });
         }
 
-        let (its, mine) = self.to_majority(voter).zip(self.to_majority(self.me))?;
+        let (its, mine) = self.quorum_rtt(voter).zip(self.quorum_rtt(self.me))?;
         if is_clearly_less(its, mine) {
             return Some(Advantage::Distance { its, mine });
         }
@@ -202,27 +202,27 @@ impl Placement<'_> {
         // The first candidate does not always win, and the clients would then stay a round trip away for good. The
         // failed leader itself has no such claim, or it would interrupt an equally good leader at each return.
         let failed = failed.filter(|failed| *failed != voter && is_about_as_short(its, mine))?;
-        let (its, mine) = self.between(voter, failed).zip(self.between(self.me, failed))?;
+        let (its, mine) = self.rtt_between(voter, failed).zip(self.rtt_between(self.me, failed))?;
         is_clearly_less(its, mine).then_some(Advantage::Site)
     }
 
     /// This node's round trip to a majority, if no voter of its priority is nearer and some voter is clearly farther.
-    pub fn outstanding_distance(&self) -> Option<Duration> {
-        // On a busy link the distance does not grow, but the present round trips may show that it is outdated.
+    pub fn lowest_quorum_rtt(&self) -> Option<Duration> {
+        // On a busy link the minimum RTT does not grow, but the current RTTs may show that it is outdated.
         let mut present: Vec<Duration> =
             self.cluster.voters.iter().filter_map(|voter| voter.round_trip).collect();
         present.sort();
         let present = present.get((self.cluster.voters.len() / 2).checked_sub(1)?)?;
-        let mine = self.to_majority(self.me).filter(|mine| !is_clearly_less(*mine, *present))?;
+        let mine = self.quorum_rtt(self.me).filter(|mine| !is_clearly_less(*mine, *present))?;
 
         let equals = self.cluster.voters.iter().filter(|voter| self.priority(voter.id) == self.my_priority);
-        let theirs: Vec<Duration> = equals.filter_map(|voter| self.to_majority(voter.id)).collect();
+        let theirs: Vec<Duration> = equals.filter_map(|voter| self.quorum_rtt(voter.id)).collect();
         let is_nearest = theirs.iter().all(|its| is_about_as_short(mine, *its));
         (is_nearest && theirs.iter().any(|its| is_clearly_less(mine, *its))).then_some(mine)
     }
 }
 
-/// The facts.
+/// The inputs of the decisions.
 impl Placement<'_> {
     /// Whether every other voter that could vote in an election has sent its candidacy.
     pub fn is_shared(&self) -> bool {
@@ -235,7 +235,7 @@ impl Placement<'_> {
     /// False if the voter has sent no ping for a long time, so that it is probably down.
     pub fn is_present(&self, voter: MemberId) -> bool {
         let heard = self.pings.heard.get(&voter).unwrap_or(&self.pings.started);
-        voter == self.me || self.now - *heard <= PING_LIFE
+        voter == self.me || self.now - *heard <= PING_TTL
     }
 
     fn candidacy(&self, voter: MemberId) -> Option<&Candidacy> {
@@ -247,30 +247,30 @@ impl Placement<'_> {
     }
 
     /// The round trip as `from` measures it. `None` unless `to` answers.
-    fn distance(&self, from: MemberId, to: &Voter) -> Option<Duration> {
+    fn rtt(&self, from: MemberId, to: &Voter) -> Option<Duration> {
         match from {
             _ if from == to.id => Some(Duration::ZERO),
-            _ if from == self.me => to.distance.filter(|_| to.round_trip.is_some()),
-            _ => self.candidacy(from)?.distances.get(&to.id).copied(),
+            _ if from == self.me => to.min_rtt.filter(|_| to.round_trip.is_some()),
+            _ => self.candidacy(from)?.rtts.get(&to.id).copied(),
         }
     }
 
     /// The round trip between two voters, as either of them knows it, even if one of them has stopped.
-    fn between(&self, a: MemberId, b: MemberId) -> Option<Duration> {
+    fn rtt_between(&self, a: MemberId, b: MemberId) -> Option<Duration> {
         let known = |from: MemberId, to: MemberId| {
             let to = self.cluster.voter(to)?;
-            let last = if from == self.me { to.distance } else { self.pings.last_distance(from, to.id) };
-            self.distance(from, to).or(last)
+            let last = if from == self.me { to.min_rtt } else { self.pings.last_rtt(from, to.id) };
+            self.rtt(from, to).or(last)
         };
         known(a, b).into_iter().chain(known(b, a)).min()
     }
 
     /// The round trip from this voter to the farthest member of its nearest majority.
-    fn to_majority(&self, voter: MemberId) -> Option<Duration> {
+    fn quorum_rtt(&self, voter: MemberId) -> Option<Duration> {
         let voters = &self.cluster.voters;
-        let mut distances: Vec<Duration> = voters.iter().filter_map(|to| self.distance(voter, to)).collect();
-        distances.sort();
-        distances.get(voters.len() / 2).copied()
+        let mut rtts: Vec<Duration> = voters.iter().filter_map(|to| self.rtt(voter, to)).collect();
+        rtts.sort();
+        rtts.get(voters.len() / 2).copied()
     }
 }
 
@@ -282,10 +282,10 @@ fn is_clearly_less(less: Duration, more: Duration) -> bool {
     less * CLEAR_FACTOR <= more && less + CLEAR_GAIN <= more
 }
 
-/// Drops the voters that are known to be farther than the nearest one, and returns the distance of that one. A voter
+/// Drops the voters that are known to be farther than the nearest one, and returns the RTT of that one. A voter
 /// without measurements stays, because it may only just have started.
-fn keep_nearest(voters: &mut Vec<&Voter>, distance: impl Fn(&Voter) -> Option<Duration>) -> Option<Duration> {
-    let shortest = voters.iter().filter_map(|voter| distance(voter)).min()?;
-    voters.retain(|voter| distance(voter).is_none_or(|its| is_about_as_short(its, shortest)));
+fn keep_nearest(voters: &mut Vec<&Voter>, rtt: impl Fn(&Voter) -> Option<Duration>) -> Option<Duration> {
+    let shortest = voters.iter().filter_map(|voter| rtt(voter)).min()?;
+    voters.retain(|voter| rtt(voter).is_none_or(|its| is_about_as_short(its, shortest)));
     Some(shortest)
 }

@@ -1,4 +1,4 @@
-//! Tests of priorities and distances. The voters lie on a line, and a round trip is the distance between two places.
+//! Tests of priorities and RTTs. The voters lie on a line, and an RTT is the distance between two positions.
 
 use bellwether_base::types::ElectionPolicy::{self, HighestId, LowestId, Raft};
 use rand::rngs::SmallRng;
@@ -22,10 +22,10 @@ impl Node {
     fn measure(&mut self, priorities: &[u32], mut round_trip: impl FnMut(usize, usize) -> Duration) {
         let (me, id) = (self.election.me.0 as usize - 1, |i: usize| MemberId(i as u64 + 1));
         for (from, priority) in priorities.iter().copied().enumerate() {
-            let distances = (0..priorities.len()).map(|to| (id(to), round_trip(from, to))).collect();
-            self.pings.insert(id(from), Some(Candidacy { priority, distances }));
-            let (distance, voter) = (round_trip(me, from), self.voter(from + 1));
-            (voter.distance, voter.round_trip) = (Some(distance), (from != me).then_some(distance));
+            let rtts = (0..priorities.len()).map(|to| (id(to), round_trip(from, to))).collect();
+            self.pings.insert(id(from), Some(Candidacy { priority, rtts }));
+            let (min_rtt, voter) = (round_trip(me, from), self.voter(from + 1));
+            (voter.min_rtt, voter.round_trip) = (Some(min_rtt), (from != me).then_some(min_rtt));
         }
     }
 
@@ -50,11 +50,11 @@ fn a_leader_gives_way_only_to_a_voter_that_is_nearer_by_a_factor_and_by_many_mil
     for (places, successor) in
         [([10, 0, 0], Some(2)), ([9, 0, 0], None), ([0, 100, 150], Some(2)), ([0, 100, 151], None)]
     {
-        assert_eq!(leader(1, &places, &[1; 3]).hands_over_to(), successor, "{places:?}");
+        assert_eq!(leader(1, &places, &[1; 3]).transfers_to(), successor, "{places:?}");
     }
     let mut turned_off = leader(1, &REGIONS, &[1; 5]);
     turned_off.election.moves_by_distance = false;
-    assert_eq!((turned_off.hands_over_to(), turned_off.successor()), (None, Some(2)));
+    assert_eq!((turned_off.transfers_to(), turned_off.successor()), (None, Some(2)));
 }
 
 #[test]
@@ -75,14 +75,14 @@ fn a_voter_that_fails_again_and_again_waits_longer_each_time() {
     let mut leader = leader(1, &LAN, &[1, 1, 2]);
     let waits = [(); 4].map(|()| {
         leader.cluster.engine.term += 2;
-        leader.election.transfer_pause = Duration::ZERO;
+        leader.election.transfer_backoff = Duration::ZERO;
         leader.acts_within(ms(60_000)).expect("a move").0.as_secs()
     });
     assert_eq!(waits, [5, 10, 20, 20]);
 }
 
 #[test]
-fn an_outdated_distance_is_no_reason_to_lead() {
+fn an_outdated_rtt_is_no_reason_to_lead() {
     let mut leader = leader(2, &REGIONS, &[1; 5]);
     leader.receive_pings();
     assert_eq!(leader.reason(), Reason::Distance(ms(20)));
@@ -108,23 +108,23 @@ fn turns_follow_the_names_beside_an_older_version_and_end_after_a_split_vote() {
 }
 
 #[test]
-fn a_priority_wins_over_distance_unless_that_voter_cannot_lead() {
+fn a_priority_wins_over_rtt_unless_that_voter_cannot_lead() {
     let priorities = [5, 1, 1, 1, 1];
     let mut far = leader(1, &REGIONS, &priorities);
-    assert_eq!((far.hands_over_to(), far.reason()), (None, Reason::Priority(5)));
-    assert_eq!(leader(2, &REGIONS, &priorities).hands_over_to(), Some(1));
+    assert_eq!((far.transfers_to(), far.reason()), (None, Reason::Priority(5)));
+    assert_eq!(leader(2, &REGIONS, &priorities).transfers_to(), Some(1));
 
     let flaws: [fn(&mut Node); 3] = [
         |leader| leader.voter(1).is_fit = false,
         |leader| (leader.voter(1).is_caught_up, leader.voter(1).keeps_up) = (false, false),
         |leader| {
-            drop(leader.pings.insert(MemberId(1), Some(Candidacy { priority: 5, distances: [].into() })))
+            drop(leader.pings.insert(MemberId(1), Some(Candidacy { priority: 5, rtts: [].into() })))
         },
     ];
     for (number, flaw) in flaws.into_iter().enumerate() {
         let mut near = leader(2, &REGIONS, &priorities);
         flaw(&mut near);
-        assert_eq!(near.hands_over_to(), None, "flaw {number}");
+        assert_eq!(near.transfers_to(), None, "flaw {number}");
     }
 }
 
@@ -132,20 +132,20 @@ fn a_priority_wins_over_distance_unless_that_voter_cannot_lead() {
 fn an_operators_choice_stands_until_another_node_leads_or_it_is_unfit() {
     let chosen = || {
         let mut leader = leader(1, &REGIONS, &[0, 1, 1, 1, 9]);
-        leader.election.on_appointment(Appointment { term: 0, to: MemberId(1), by_operator: true });
-        assert_eq!((leader.hands_over_to(), leader.reason()), (None, Reason::Operator));
+        leader.election.on_transfer(LeaderTransfer { term: 0, to: MemberId(1), by_operator: true });
+        assert_eq!((leader.transfers_to(), leader.reason()), (None, Reason::Operator));
         leader
     };
-    assert_eq!(chosen().with(Condition::DiskLow).hands_over_to(), Some(5));
+    assert_eq!(chosen().with(Condition::DiskLow).transfers_to(), Some(5));
 
     let mut deposed = chosen();
     deposed.election.on_leader_message(deposed.now, 2, MemberId(2));
     (deposed.cluster.engine.term, deposed.cluster.engine.vote.term) = (3, 3);
-    assert_eq!(deposed.hands_over_to(), Some(5));
+    assert_eq!(deposed.transfers_to(), Some(5));
 }
 
 #[test]
-fn a_successor_is_near_a_majority_and_near_a_well_placed_leader() {
+fn a_transferee_is_near_a_majority_and_near_a_well_placed_leader() {
     for (from, to) in [(1, 2), (2, 3), (3, 2), (4, 5), (5, 4)] {
         assert_eq!(leader(from, &REGIONS, &[1; 5]).successor(), Some(to), "from node-{from}");
     }
@@ -158,28 +158,28 @@ fn a_successor_is_near_a_majority_and_near_a_well_placed_leader() {
 }
 
 #[test]
-fn a_leader_that_won_in_another_site_hands_back_to_a_neighbour_of_the_failed_one() {
+fn a_leader_that_won_in_another_site_transfers_to_a_neighbour_of_the_failed_one() {
     let after = |failed, me, places: &[u64]| {
         let mut leader = leader(me, places, &vec![1; places.len()]);
         leader.election.predecessor = Some(MemberId(failed));
         leader
     };
-    assert_eq!(after(2, 4, &REGIONS).hands_over_to(), Some(3));
-    assert_eq!(after(2, 3, &REGIONS).hands_over_to(), None, "it is that neighbour");
-    assert_eq!(after(1, 4, &REGIONS).hands_over_to(), None, "the failed leader had none");
-    assert_eq!(after(1, 2, &[0, 40, 80]).hands_over_to(), None);
+    assert_eq!(after(2, 4, &REGIONS).transfers_to(), Some(3));
+    assert_eq!(after(2, 3, &REGIONS).transfers_to(), None, "it is that neighbour");
+    assert_eq!(after(1, 4, &REGIONS).transfers_to(), None, "the failed leader had none");
+    assert_eq!(after(1, 2, &[0, 40, 80]).transfers_to(), None);
 
-    // The failed leader stays down, so only its own last ping says who was near it.
+    // The failed leader stays down, so only its own last ping identifies its neighbours.
     let mut lasting = after(2, 4, &REGIONS);
     lasting.receive_pings();
     lasting.pings.remove(&MemberId(2));
-    lasting.pings.values_mut().flatten().for_each(|it| _ = it.distances.remove(&MemberId(2)));
+    lasting.pings.values_mut().flatten().for_each(|it| _ = it.rtts.remove(&MemberId(2)));
     (lasting.voter(2).round_trip, lasting.voter(2).keeps_up) = (None, false);
-    assert_eq!(lasting.hands_over_to(), Some(3));
+    assert_eq!(lasting.transfers_to(), Some(3));
 
-    let mut handed_back = after(4, 3, &REGIONS);
-    handed_back.election.on_appointment(Appointment { term: 0, to: MemberId(3), by_operator: false });
-    assert_eq!(handed_back.hands_over_to(), None, "it would go back and forth");
+    let mut transferred_back = after(4, 3, &REGIONS);
+    transferred_back.election.on_transfer(LeaderTransfer { term: 0, to: MemberId(3), by_operator: false });
+    assert_eq!(transferred_back.transfers_to(), None, "it would go back and forth");
 }
 
 #[test]
@@ -208,14 +208,14 @@ fn priority_zero_waits_for_the_others_unless_none_of_them_could_lead() {
 
     let mut leader = leader(1, &LAN, &[0, 1, 0]);
     leader.voter(2).is_fit = false;
-    assert_eq!((leader.hands_over_to(), leader.reason()), (None, Reason::LastResort));
+    assert_eq!((leader.transfers_to(), leader.reason()), (None, Reason::LastResort));
 }
 
 #[test]
-fn the_highest_priority_leads_a_new_cluster_and_distances_do_not_count() {
+fn the_highest_priority_leads_a_new_cluster_and_rtts_do_not_count() {
     assert!(Node::among(1, Raft, &REGIONS, &[1; 5]).campaigns_after().is_zero());
     assert!(Node::among(3, Raft, &LAN, &[1, 2, 3]).campaigns_after().is_zero());
-    assert!(Node::among(1, Raft, &LAN, &[1, 2, 3]).campaigns_after() >= FIRST_ELECTION);
+    assert!(Node::among(1, Raft, &LAN, &[1, 2, 3]).campaigns_after() >= FIRST_ELECTION_TIMEOUT);
 }
 
 #[test]
@@ -223,16 +223,16 @@ fn the_policies_with_turns_know_only_the_names() {
     for (policy, me, successor) in [(LowestId, 1, 2), (HighestId, 5, 4)] {
         let mut leader = Node::among(me, policy, &[180, 90, 0, 90, 180], &[0, 0, 9, 0, 0]).led_by(me);
         (1..=5).for_each(|id| leader.catch_up(id));
-        assert_eq!((leader.hands_over_to(), leader.successor()), (None, Some(successor)), "{policy:?}");
+        assert_eq!((leader.transfers_to(), leader.successor()), (None, Some(successor)), "{policy:?}");
     }
 }
 
 #[test]
-fn an_older_version_has_the_default_priority_and_gets_no_move_for_its_distance() {
+fn an_older_version_has_the_default_priority_and_gets_no_move_for_its_rtt() {
     for (mine, successor) in [(1, None), (0, Some(2))] {
         let mut leader = leader(1, &REGIONS, &[mine; 5]);
         leader.pings.values_mut().for_each(|candidacy| *candidacy = None);
-        assert_eq!(leader.hands_over_to(), successor, "priority {mine}");
+        assert_eq!(leader.transfers_to(), successor, "priority {mine}");
     }
 }
 

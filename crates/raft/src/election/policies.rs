@@ -3,7 +3,7 @@
 //! Under `raft`, random timeouts decide who asks for votes after a silence. Under `lowest-id` and `highest-id`, the
 //! voters take turns by their names. Votes still decide, so a policy cannot elect a node that lacks committed entries.
 //!
-//! Every policy has an order, because it also chooses the first leader of a new cluster, a leader's successor, the
+//! Every policy has an order, because it also chooses the first leader of a new cluster, a leader's transferee, the
 //! first candidate after a crash, and the winner of a tie.
 
 use bellwether_base::types::ElectionPolicy;
@@ -19,8 +19,8 @@ impl Policy {
         self.0 != ElectionPolicy::Raft
     }
 
-    /// Whether priorities and distances come before the names (`placement`).
-    pub(super) fn places(self) -> bool {
+    /// Whether priorities and RTTs come before the names (`placement`).
+    pub(super) fn uses_placement(self) -> bool {
         self.0 == ElectionPolicy::Raft
     }
 

@@ -10,7 +10,7 @@ use bellwether_base::types::{MemberId, Role, Term};
 use super::cluster::Engine;
 use super::fitness::{Condition, Conditions, Fitness};
 
-/// Who leads, as far as this node knows.
+/// The current leader, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leadership {
     /// This node leads, and a majority has answered it lately.
@@ -43,16 +43,16 @@ pub(super) struct Contact {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct PublishedState {
     me: MemberId,
     started: Instant,
     pub(super) contact: Option<Contact>,
     pub conditions: Conditions,
-    /// True if this node must not send what only a leader sends (`check_quorum`).
+    /// True if this node must not send heartbeats, entries or snapshots (`check_quorum`).
     pub is_silent: bool,
 }
 
-impl Standing {
+impl PublishedState {
     pub(super) fn new(me: MemberId, started: Instant) -> Self {
         Self { me, started, contact: None, conditions: Conditions::default(), is_silent: false }
     }
@@ -77,7 +77,7 @@ impl Standing {
         (now - contact.at <= engine.timing.lease()).then_some(contact)
     }
 
-    /// The same for the leader whose vote this node has stored.
+    /// Like `lease`, for the leader whose vote this node has stored.
     pub(super) fn followed(&self, now: Instant, engine: &Engine) -> Option<Contact> {
         let vote = engine.vote;
         self.lease(now, vote.term, engine).filter(|it| vote.committed && it.leader.0 == vote.voted_for)
@@ -107,7 +107,7 @@ impl Standing {
 
     /// The role that this node reports.
     pub fn role(&self, now: Instant, engine: &Engine) -> Role {
-        // A node that has just started waits for a message before it misses the leader.
+        // A node that has just started waits for a message before it considers the leader lost.
         let misses_leader = || self.gone_leader().is_some() || now - self.heard_at() > engine.timing.lease();
         let could_campaign = engine.votes && !self.conditions.holds(Condition::DiskStalled);
 

@@ -24,7 +24,7 @@ pub(super) fn voter(id: u64) -> Voter {
         is_unreachable: false,
         is_caught_up: false,
         keeps_up: false,
-        distance: None,
+        min_rtt: None,
         round_trip: None,
     }
 }
@@ -55,7 +55,7 @@ pub(super) struct Node {
     pub election: Election,
     pub cluster: Cluster,
     pub now: Instant,
-    /// What the voters that run say in their pings.
+    /// The contents of the pings of the running voters.
     pub pings: BTreeMap<MemberId, Option<Candidacy>>,
 }
 
@@ -112,16 +112,17 @@ impl Node {
         self.election.on_grant(self.now, grant, DEFAULTS)
     }
 
-    /// Ticks until the node campaigns or hands over, for at most `limit`. Returns the time, and the action.
+    /// Ticks until the node campaigns or transfers leadership, for at most `limit`. Returns the time, and the
+    /// action.
     pub fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
         let began = self.now;
         while self.now - began <= limit {
             self.receive_pings();
             let actions = self.election.on_tick(self.now, 0.5, &self.cluster);
-            let is_deed = |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
+            let is_campaign_or_transfer = |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
             let waited = self.now - began;
             self.now += TICK;
-            if let Some(action) = actions.into_iter().find(is_deed) {
+            if let Some(action) = actions.into_iter().find(is_campaign_or_transfer) {
                 return Some((waited, action));
             }
         }
@@ -134,10 +135,10 @@ impl Node {
         waited
     }
 
-    pub fn hands_over_to(&mut self) -> Option<u64> {
+    pub fn transfers_to(&mut self) -> Option<u64> {
         self.acts_within(ms(60_000)).map(|(_, action)| match action {
             Action::Transfer(to, _) | Action::Move(to, _) => to.0,
-            other => panic!("{other:?} is no handover"),
+            other => panic!("{other:?} is not a leader transfer"),
         })
     }
 
@@ -145,13 +146,13 @@ impl Node {
         self.election.on_port_closed(self.election.standing.contact.expect("a leader"))
     }
 
-    fn pre_vote(&mut self, candidate: u64, term: Term) -> Answer {
+    fn pre_vote(&mut self, candidate: u64, term: Term) -> PreVoteDecision {
         let request =
             PreVote { candidate: MemberId(candidate), term, is_qualified: true, has_same_log: true };
         self.election.on_pre_vote(self.now, request, &self.cluster)
     }
 
-    fn says(&self) -> (Role, Leadership) {
+    fn status(&self) -> (Role, Leadership) {
         let (standing, engine) = (self.election.standing, &self.cluster.engine);
         (standing.role(self.now, engine), standing.leadership(self.now, engine))
     }
@@ -161,11 +162,11 @@ impl Node {
 fn a_new_cluster_waits_for_its_first_rank_unless_that_is_unreachable_or_takes_too_long() {
     for (policy, first) in [(Raft, 1), (LowestId, 1), (HighestId, 3)] {
         assert_eq!(Node::new(first, policy).campaigns_after(), Duration::ZERO, "{policy:?}");
-        assert!(Node::new(2, policy).campaigns_after() >= FIRST_ELECTION, "{policy:?}");
+        assert!(Node::new(2, policy).campaigns_after() >= FIRST_ELECTION_TIMEOUT, "{policy:?}");
 
         let mut has_voted = Node::new(2, policy);
         (has_voted.cluster.engine.term, has_voted.cluster.engine.vote.term) = (1, 1);
-        assert!(has_voted.campaigns_after() >= FIRST_ELECTION, "{policy:?}");
+        assert!(has_voted.campaigns_after() >= FIRST_ELECTION_TIMEOUT, "{policy:?}");
 
         let mut cut_off = Node::new(2, policy);
         cut_off.voter(first as usize).is_unreachable = true;
@@ -194,16 +195,16 @@ fn the_voters_take_turns_in_rounds_without_the_lost_leader() {
 fn a_closed_port_ends_the_lease_until_the_leader_speaks_again() {
     let mut node = Node::new(2, Raft).led_by(1);
     let first = node.election.standing.contact.expect("a leader");
-    assert_eq!(node.pre_vote(3, 2), Answer::LeaderIsAlive);
+    assert_eq!(node.pre_vote(3, 2), PreVoteDecision::LeaderIsAlive);
     assert!(!node.election.on_vote(node.now, false, &node.cluster.engine));
     assert!(node.election.on_vote(node.now, true, &node.cluster.engine), "a transfer");
 
     assert!(node.close_port() && !node.close_port());
-    assert_eq!((node.pre_vote(3, 2), node.campaigns_after()), (Answer::Grant, Duration::ZERO));
+    assert_eq!((node.pre_vote(3, 2), node.campaigns_after()), (PreVoteDecision::Grant, Duration::ZERO));
 
     node.election.on_leader_message(node.now, 1, MemberId(1));
     assert!(!node.election.on_port_closed(first), "that probe began before the message");
-    assert_eq!(node.pre_vote(3, 2), Answer::LeaderIsAlive);
+    assert_eq!(node.pre_vote(3, 2), PreVoteDecision::LeaderIsAlive);
 }
 
 #[test]
@@ -212,12 +213,12 @@ fn a_node_yields_and_objects_once_in_a_term() {
     for (term, is_first) in [(4, true), (4, false), (5, true)] {
         node.now += TICK;
         assert!(node.counts(3, term, true), "no pre-vote has crossed this one");
-        assert_eq!(node.pre_vote(1, term), Answer::Grant);
+        assert_eq!(node.pre_vote(1, term), PreVoteDecision::Grant);
         assert_eq!(node.counts(3, term, true), !is_first);
-        assert_eq!(node.pre_vote(3, term), if is_first { Answer::MyTurnFirst } else { Answer::Grant });
+        assert_eq!(node.pre_vote(3, term), if is_first { PreVoteDecision::MyTurnFirst } else { PreVoteDecision::Grant });
     }
-    assert_eq!(Node::new(2, Raft).pre_vote(3, 1), Answer::Grant);
-    assert_eq!(Node::new(2, LowestId).with(Condition::DiskLow).pre_vote(3, 1), Answer::Grant);
+    assert_eq!(Node::new(2, Raft).pre_vote(3, 1), PreVoteDecision::Grant);
+    assert_eq!(Node::new(2, LowestId).with(Condition::DiskLow).pre_vote(3, 1), PreVoteDecision::Grant);
 }
 
 #[test]
@@ -232,12 +233,12 @@ fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
         let mut leader = Node::new(2, policy).led_by(2);
         leader.catch_up(caught_up);
         leader.voter(caught_up).is_fit = is_fit;
-        assert_eq!(leader.hands_over_to(), successor, "{policy:?}, node-{caught_up}");
+        assert_eq!(leader.transfers_to(), successor, "{policy:?}, node-{caught_up}");
     }
 }
 
 #[test]
-fn the_pause_doubles_after_each_transfer_that_fails() {
+fn the_backoff_doubles_after_each_failed_transfer() {
     let mut leader = Node::new(2, HighestId).led_by(2);
     leader.catch_up(3);
     let pauses = [(); 8].map(|()| (leader.acts_within(ms(60_000)).expect("a transfer").0 + TICK).as_secs());
@@ -257,12 +258,12 @@ fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_l
     for policy in POLICIES {
         for condition in [Condition::DiskLow, Condition::OnlyDiskStalled] {
             let mut leader = Node::new(3, policy).led_by(3).with(condition);
-            assert_eq!(leader.hands_over_to(), None, "{policy:?}: no other voter is caught up");
+            assert_eq!(leader.transfers_to(), None, "{policy:?}: no other voter is caught up");
             leader.catch_up(2);
             leader.voter(2).is_fit = false;
-            assert_eq!(leader.hands_over_to(), None, "{policy:?}: its disk is no better");
+            assert_eq!(leader.transfers_to(), None, "{policy:?}: its disk is no better");
             leader.voter(2).is_fit = true;
-            assert_eq!(leader.hands_over_to(), Some(2), "{policy:?}");
+            assert_eq!(leader.transfers_to(), Some(2), "{policy:?}");
 
             let mut follower = Node::new(2, policy).with(condition).led_by(1);
             assert_eq!(follower.campaigns_after(), LEASE * 4 + TICK, "{policy:?}");
@@ -271,7 +272,7 @@ fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_l
 }
 
 #[test]
-fn a_successor_is_alive_caught_up_and_not_stopping() {
+fn a_transferee_is_alive_caught_up_and_not_stopping() {
     for (policy, first, second) in [(Raft, 1, 3), (LowestId, 1, 3), (HighestId, 3, 1)] {
         let mut leader = Node::new(2, policy).led_by(2);
         assert_eq!(leader.successor(), None);
@@ -285,44 +286,44 @@ fn a_successor_is_alive_caught_up_and_not_stopping() {
 #[test]
 fn a_leader_is_one_only_while_a_quorum_acknowledges_it() {
     let mut leader = Node::new(1, Raft).led_by(1);
-    for (acked_ago, says) in [
+    for (acked_ago, status) in [
         (Some(DEFAULTS.quorum_timeout()), (Role::Leader, Leadership::Confirmed)),
         (Some(DEFAULTS.quorum_timeout() + TICK), (Role::Candidate, Leadership::Unknown)),
         (None, (Role::Candidate, Leadership::JustElected)),
     ] {
         leader.cluster.engine.quorum_acked_ago = acked_ago;
-        assert_eq!(leader.says(), says);
+        assert_eq!(leader.status(), status);
     }
 
-    // Without answers, a winner protects its term only until it falls silent.
-    assert_eq!(leader.pre_vote(2, 2), Answer::LeaderIsAlive);
+    // Without responses, a winner protects its term only until it falls silent.
+    assert_eq!(leader.pre_vote(2, 2), PreVoteDecision::LeaderIsAlive);
     assert_eq!(leader.acts_within(LEASE * 2), None);
-    assert_eq!((leader.election.standing.is_silent, leader.pre_vote(2, 2)), (true, Answer::Grant));
+    assert_eq!((leader.election.standing.is_silent, leader.pre_vote(2, 2)), (true, PreVoteDecision::Grant));
 
     (leader.cluster.engine.term, leader.cluster.engine.vote.term) = (3, 3);
     leader.acts_within(Duration::ZERO);
     assert!(!leader.election.standing.is_silent, "it has won another term since the last tick");
 
     leader.cluster.engine.is_alone = true;
-    assert_eq!(leader.says(), (Role::Leader, Leadership::Confirmed));
+    assert_eq!(leader.status(), (Role::Leader, Leadership::Confirmed));
 }
 
 #[test]
 fn a_follower_names_only_a_leader_that_it_heard_lately() {
     let (waits, misses) = ((Role::Follower, Leadership::Unknown), (Role::Candidate, Leadership::Unknown));
-    assert_eq!(Node::new(1, Raft).says(), waits, "it has just started");
+    assert_eq!(Node::new(1, Raft).status(), waits, "it has just started");
 
     let mut node = Node::new(1, Raft).led_by(2);
     node.now += LEASE;
-    assert_eq!(node.says(), (Role::Follower, Leadership::Other(MemberId(2))));
+    assert_eq!(node.status(), (Role::Follower, Leadership::Other(MemberId(2))));
     node.now += TICK;
-    assert_eq!(node.says(), misses);
+    assert_eq!(node.status(), misses);
     node.cluster.engine.votes = false;
-    assert_eq!(node.says(), waits, "a learner never campaigns");
+    assert_eq!(node.status(), waits, "a learner never campaigns");
     assert_eq!(node.acts_within(LEASE * 9), None);
 
     let mut node = Node::new(1, Raft).led_by(2);
     node.close_port();
-    assert_eq!(node.says(), misses);
-    assert_eq!(node.with(Condition::DiskStalled).says(), waits, "it cannot store a vote");
+    assert_eq!(node.status(), misses);
+    assert_eq!(node.with(Condition::DiskStalled).status(), waits, "it cannot store a vote");
 }

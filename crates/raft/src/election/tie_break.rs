@@ -2,13 +2,13 @@
 //!
 //! - If their pre-votes cross on the way, each would grant the other's, and then both would vote for themselves.
 //!   Random waits make that rare only if they differ by much more than a round trip, which would make failover
-//!   between regions slow. So the later rank *yields*: it ignores the answers to its own pre-vote.
-//! - Under `lowest-id` and `highest-id`, the later rank may simply be faster, because the earlier one lacks CPU
-//!   time or has asked a moment too soon. So the earlier rank *objects*: it refuses the pre-vote if its own log is
-//!   as good. In the bully algorithm, this is the answer to a challenge.
+//!   between regions slow. So the later rank *yields*: it ignores the responses to its own pre-vote.
+//! - Under `lowest-id` and `highest-id`, the later rank may simply be faster, because the earlier one lacks CPU time
+//!   or has asked a moment too soon. So the earlier rank *objects*: it refuses the pre-vote if its own log is as
+//!   good. In the bully algorithm, this is the response to a challenge.
 //!
 //! A node does each once in a term, because the earlier rank may be unable to win, for example if it hears no
-//! answers.
+//! responses.
 
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
-//! The frequent questions to a peer: heartbeats, pings, read indexes and forwarded writes. They share one stream per
-//! connection, because a call for each would cost several times as much. An answer names its question, so
-//! answers may come in any order.
+//! The frequent requests (`Question` in the protocol) to a peer: heartbeats, pings, read indexes and forwarded
+//! writes. They share one stream per connection, because a call for each would cost several times as much. A
+//! response names its question, so responses may come in any order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use super::connection::Client;
 pub use pb::answer::Answer;
 pub use pb::question::Question;
 
-/// Limit of questions to one peer that wait for answers, and of questions that a node answers at the same
-/// time. Each question has a deadline, so only a peer that hangs has so many.
+/// Limit of questions to one peer that wait for responses, and of questions that a node answers at the same time.
+/// Each question has a deadline, so only a peer that hangs has so many.
 pub const MAX_QUESTIONS: usize = 1024;
 
-/// Whether the peer has answered that it cannot handle a question. The connection is then sound.
+/// Whether the peer has answered that it cannot handle a question. The connection is then still healthy.
 pub fn is_about_one_question(status: &Status) -> bool {
     status.code() == tonic::Code::Aborted
 }
@@ -40,7 +40,7 @@ type Answered = Result<Answer, Status>;
 struct Waiting {
     last_id: u64,
     by_id: BTreeMap<u64, oneshot::Sender<Answered>>,
-    /// The reason why no more answers will come.
+    /// The reason why no more responses will come.
     ended: Option<Status>,
 }
 
@@ -59,31 +59,31 @@ impl Questions {
         self.waiting.lock().ended.is_some()
     }
 
-    /// Sends the question before this function returns. The future waits for the answer.
+    /// Sends the question before this function returns. The future waits for the response.
     pub fn ask(&self, question: Question) -> impl Future<Output = Answered> + Send + use<> {
         let asked = self.waiting.lock().admit().map(|(id, answer)| {
             let question = pb::Question { header: None, id, question: Some(question) };
-            // If the stream has ended in the meantime, the answer is an error.
+            // If the stream has ended in the meantime, the response is an error.
             let _ = self.queue.send(question);
             answer
         });
-        async move { asked?.await.unwrap_or_else(|_| Err(given_up())) }
+        async move { asked?.await.unwrap_or_else(|_| Err(connection_closed())) }
     }
 }
 
 impl Drop for Questions {
     fn drop(&mut self) {
         self.listening.abort();
-        self.waiting.lock().end(given_up());
+        self.waiting.lock().end(connection_closed());
     }
 }
 
-fn given_up() -> Status {
+fn connection_closed() -> Status {
     Status::unavailable("the connection was closed")
 }
 
 impl Waiting {
-    /// Returns the id for a new question, and the receiver of its answer.
+    /// Returns the id for a new question, and the receiver of its response.
     fn admit(&mut self) -> Result<(u64, oneshot::Receiver<Answered>), Status> {
         if let Some(why) = &self.ended {
             return Err(why.clone());
@@ -120,7 +120,7 @@ impl Waiting {
     }
 }
 
-/// Passes on the answers until the stream ends.
+/// Passes on the responses until the stream ends.
 async fn listen(
     mut client: Client,
     questions: mpsc::UnboundedReceiver<pb::Question>,

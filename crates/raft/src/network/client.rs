@@ -106,8 +106,8 @@ pub(super) fn append_to_pb(
     }
 }
 
-/// Converts an answer for the engine. The engine would believe a peer whose disk has lost acknowledged
-/// entries, so the answer of such a peer is an error.
+/// Converts a response for the engine. The engine would believe a peer whose disk has lost acknowledged entries, so
+/// the response of such a peer is an error.
 pub(super) fn append_from_pb(peer: &Peer, term: u64, sent: Instant, reply: pb::AppendReply) -> AppendResult {
     peer.note_answer();
     peer.note_draining(reply.draining);
@@ -120,7 +120,7 @@ pub(super) fn append_from_pb(peer: &Peer, term: u64, sent: Instant, reply: pb::A
         }
         pb::append_reply::Result::Conflict(at) => {
             let at = log_id_from_pb(at);
-            if peer.has_forgotten(term, from_raft_id(at)) {
+            if peer.has_lost_entry(term, from_raft_id(at)) {
                 tracing::error!(peer = %peer.url(), entry = %at, "the peer lost a log entry that it had acknowledged, so it gets no more entries. Stop that node. {}", bellwether_base::advice::MOVE_ASIDE);
                 return Err(unreachable("its log ends before an entry that it acknowledged"));
             }
@@ -202,11 +202,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let ask = |mut client: Client, message| async move { client.vote(message).await };
         let asked = self.note_request(&request, false);
         let limit =
-            if is_planted(Bug::VotesGivenUpEarly) { option.soft_ttl() } else { self.peer.timing().vote() };
+            if is_planted(Bug::VotesGivenUpEarly) { option.soft_ttl() } else { self.peer.timing().vote_timeout() };
         let sent = Instant::now();
         let reply = vote_reply_from_pb(unary(&self.peer, limit, message, ask).await?)?;
         if reply.vote_granted {
-            // So the winner accepts writes one round trip before the answer to its first heartbeat.
+            // So the winner accepts writes one round trip before the response to its first heartbeat.
             self.peer.note_following(asked.term, sent);
             if let Some(last) = reply.last_log_id.map(from_raft_id).filter(|last| self.has_entry(*last)) {
                 self.peer.note_voted_with(asked.term, last);
@@ -227,7 +227,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let asked = self.note_request(&request, true);
         let reply = unary(&self.peer, self.peer.timing().answer(), message, ask).await?;
         if self.log.vote() != before {
-            // The engine would count the answer, and campaign against the node for which it has voted.
+            // The engine would count the response, and campaign against the node for which it has voted.
             return Err(unreachable("this node has voted since it asked"));
         }
         let reply = vote_reply_from_pb(reply)?;
@@ -293,7 +293,7 @@ impl PeerNetwork {
         asked
     }
 
-    /// Notes an event: the answer to that request.
+    /// Notes an event: the response to that request.
     fn note_answer(
         &self,
         asked: events::VoteRequest,

@@ -1,8 +1,8 @@
 //! One connection to another member: how it is made, and how to tell that it is dead.
 //!
-//! TCP does not report a link that drops all packets, so a ping has to find out. But on a thin link, a ping may
-//! wait for seconds behind the entries that were sent before it. A connection therefore counts as dead only if
-//! nothing at all arrives for as long as those bytes can take.
+//! TCP does not report a link that drops all packets, so a ping has to find out. But on a slow link, a ping may wait
+//! for seconds behind the entries that were sent before it. A connection therefore counts as dead only if nothing at
+//! all arrives for as long as those bytes can take.
 
 use std::error::Error;
 use std::io;
@@ -30,10 +30,10 @@ use super::MAX_MESSAGE_BYTES;
 use super::ask::{Answer, Question, Questions, is_about_one_question};
 
 /// The interval of HTTP/2's own pings, on a connection for a single call.
-const SINGLE_CALL_PINGS: Duration = Duration::from_secs(1);
-/// The time for which a connection remembers a cancelled call, in order to ignore its late answer. h2
-/// measures it by the system's clock, which a simulation does not control, so it is too long to matter.
-const RESET_MEMORY: Duration = Duration::from_secs(24 * 60 * 60);
+const SINGLE_CALL_PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which a connection remembers a cancelled call, in order to ignore its late response. h2 measures it
+/// by the system's clock, which a simulation does not control, so it is too long to matter.
+const RESET_STREAM_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 /// The HTTP/2 windows. A full message of entries fits without waiting for an update.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -60,14 +60,14 @@ pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'sta
 /// Connects for a single call, for example to a peer whose member id is not known yet.
 pub async fn dial(net: &Arc<dyn Net>, url: &str, timing: Timing) -> Result<Client, tonic::transport::Error> {
     let endpoint =
-        endpoint(url)?.http2_keep_alive_interval(SINGLE_CALL_PINGS).keep_alive_timeout(timing.silence());
+        endpoint(url)?.http2_keep_alive_interval(SINGLE_CALL_PING_INTERVAL).keep_alive_timeout(timing.idle_timeout());
     connect(net.clone(), endpoint, timing, Default::default()).await
 }
 
 fn endpoint(url: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{}", authority(url)))?
         .tcp_nodelay(true)
-        .http2_reset_stream_duration(RESET_MEMORY)
+        .http2_reset_stream_duration(RESET_STREAM_DURATION)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
@@ -140,7 +140,7 @@ impl Connection {
         self.client.clone()
     }
 
-    /// Sends the question before this function returns. The future waits for the answer.
+    /// Sends the question before this function returns. The future waits for the response.
     pub fn ask(&self, question: Question) -> impl Future<Output = Result<Answer, Status>> + Send + use<> {
         let mut questions = self.questions.lock();
         if questions.take_if(|questions| questions.has_ended()).is_some() {
@@ -173,7 +173,7 @@ impl Connection {
         let began = Instant::now();
         let mut answer = pin!(self.send_ping(ping));
         let was_admitted = self.is_admitted();
-        let silence = if was_admitted { timing.silence() } else { timing.silence().max(timing.handshake()) };
+        let silence = if was_admitted { timing.idle_timeout() } else { timing.idle_timeout().max(timing.handshake()) };
 
         let (mut heard_at, mut received) = (began, self.received_bytes());
         loop {

@@ -8,7 +8,7 @@ use bellwether_base::types::LogId;
 
 /// A disk that completes no write for this time, although it has some, is broken. The leader must learn that
 /// this node cannot write.
-pub const BROKEN_AFTER: Duration = Duration::from_secs(3);
+pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The last progress of the log's disk, as far as heartbeats have seen it.
 pub struct DiskProgress {
@@ -31,7 +31,7 @@ impl DiskProgress {
         if self.durable != durable {
             *self = Self { durable, at: Instant::now() };
         }
-        self.at.elapsed() >= BROKEN_AFTER
+        self.at.elapsed() >= DISK_STALL_TIMEOUT
     }
 }
 
@@ -47,10 +47,10 @@ mod tests {
     async fn a_disk_is_broken_only_after_a_long_time_without_progress() {
         let mut progress = DiskProgress::new();
         for index in 0..10 {
-            tokio::time::advance(BROKEN_AFTER / 2).await;
+            tokio::time::advance(DISK_STALL_TIMEOUT / 2).await;
             assert!(!progress.is_broken(entry(index)));
         }
-        tokio::time::advance(BROKEN_AFTER).await;
+        tokio::time::advance(DISK_STALL_TIMEOUT).await;
         assert!(progress.is_broken(entry(9)));
         progress.note_idle();
         assert!(!progress.is_broken(entry(9)));

@@ -1,10 +1,9 @@
-//! A bad network on demand, for the laboratory and for tests. It delays, loses, duplicates or reorders
-//! messages to and from single members, or cuts the link. Without the laboratory, messages do not pass
-//! through this module.
+//! Network fault injection, for the lab and for tests. It delays, loses, duplicates or reorders messages to and from
+//! single members, or cuts the link. Without the lab, messages do not pass through this module.
 //!
-//! The faults are above TCP, so a lost message never gets an answer. Only entries are delayed, as on a link
-//! that is slow but alive. Heartbeats, votes and answers pass at once. So if every node has the same delay, a
-//! write takes longer by one delay, not by two.
+//! The faults are above TCP, so a lost message never gets a response. Only entries are delayed, as on a link that is
+//! slow but alive. Heartbeats, votes and responses pass at once. So if every node has the same delay, a write takes
+//! longer by one delay, not by two.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -74,7 +73,7 @@ pub struct Counts {
     pub reordered: u64,
 }
 
-struct WayState {
+struct DirectionState {
     rules: Rules,
     counts: Counts,
     random: SmallRng,
@@ -82,14 +81,14 @@ struct WayState {
 
 /// One direction of a link.
 pub struct Way {
-    state: Mutex<WayState>,
+    state: Mutex<DirectionState>,
     changed: Notify,
 }
 
 impl Way {
     fn new(rules: Rules) -> Self {
         let random = SmallRng::seed_from_u64(rng().random());
-        let state = WayState { rules, counts: Counts::default(), random };
+        let state = DirectionState { rules, counts: Counts::default(), random };
         Self { state: Mutex::new(state), changed: Notify::new() }
     }
 
@@ -131,14 +130,14 @@ impl Way {
     }
 
     /// The time that the next message takes. `None` means that it is lost.
-    fn fate(&self, lane: Lane) -> Option<Duration> {
+    fn next_delay(&self, lane: Lane) -> Option<Duration> {
         let mut state = self.state.lock();
         let rules = state.rules;
         if rules.cut {
             state.counts.cut += 1;
             return None;
         }
-        if state.strikes(rules.loss) {
+        if state.happens(rules.loss) {
             state.counts.lost += 1;
             return None;
         }
@@ -147,7 +146,7 @@ impl Way {
             state.counts.delayed += 1;
             takes += rules.delay;
         }
-        if state.strikes(rules.reorder) {
+        if state.happens(rules.reorder) {
             state.counts.reordered += 1;
             takes += REORDER_BY;
         }
@@ -159,14 +158,14 @@ impl Way {
     pub fn duplicates(&self) -> bool {
         let mut state = self.state.lock();
         let chance = state.rules.duplicate;
-        let duplicates = state.strikes(chance);
+        let duplicates = state.happens(chance);
         state.counts.duplicated += u64::from(duplicates);
         duplicates
     }
 
     /// Returns when a single message has arrived, or `None` at once if it is lost.
     pub async fn deliver(&self, lane: Lane) -> Option<()> {
-        let takes = self.fate(lane)?;
+        let takes = self.next_delay(lane)?;
         if !takes.is_zero() {
             tokio::time::sleep(takes).await;
         }
@@ -181,8 +180,8 @@ impl Way {
     }
 }
 
-impl WayState {
-    fn strikes(&mut self, chance: f64) -> bool {
+impl DirectionState {
+    fn happens(&mut self, chance: f64) -> bool {
         chance > 0.0 && self.random.random_bool(chance.min(1.0))
     }
 }
@@ -194,13 +193,13 @@ pub struct Link {
 }
 
 impl Link {
-    /// The delay of entries to the other node, and therefore of their answers.
+    /// The delay of entries to the other node, and therefore of their responses.
     pub fn delay(&self) -> Duration {
         self.send.rules().delay
     }
 
-    /// Runs a long transfer. Returns `None` if either direction is cut, as TCP does without an answer to its
-    /// pings. Lost messages have no effect here, because TCP sends them again.
+    /// Runs a long transfer. Returns `None` if either direction is cut, as TCP does without a response to its pings.
+    /// Lost messages have no effect here, because TCP sends them again.
     pub async fn carry_transfer<T>(&self, transfer: impl Future<Output = T>) -> Option<T> {
         tokio::select! { biased;
             () = self.send.until_cut() => None,
@@ -210,7 +209,7 @@ impl Link {
     }
 }
 
-/// The links of a node. `None` without the laboratory.
+/// The links of a node. `None` without the lab.
 #[derive(Clone, Default)]
 pub struct Faults(Option<Arc<Links>>);
 
@@ -244,11 +243,11 @@ impl Faults {
     }
 }
 
-/// Applies the faults of one direction of a link to a stream of messages. `lane` is [`Lane::Bulk`] for
-/// entries, and [`Lane::Control`] for their answers. A delayed message does not delay the messages after it.
+/// Applies the faults of one direction of a link to a stream of messages. `lane` is [`Lane::Bulk`] for entries, and
+/// [`Lane::Control`] for their responses. A delayed message does not delay the messages after it.
 pub fn through<T, S>(
     link: Option<Arc<Link>>,
-    way: fn(&Link) -> &Way,
+    direction: fn(&Link) -> &Way,
     lane: Lane,
     messages: S,
 ) -> impl Stream<Item = T>
@@ -258,11 +257,11 @@ where
 {
     match link {
         None => Either::Left(messages),
-        Some(link) => Either::Right(delayed(link, way, lane, messages)),
+        Some(link) => Either::Right(delayed(link, direction, lane, messages)),
     }
 }
 
-fn delayed<T, S>(link: Arc<Link>, way: fn(&Link) -> &Way, lane: Lane, messages: S) -> impl Stream<Item = T>
+fn delayed<T, S>(link: Arc<Link>, direction: fn(&Link) -> &Way, lane: Lane, messages: S) -> impl Stream<Item = T>
 where
     T: Clone,
     S: Stream<Item = T> + Unpin,
@@ -280,10 +279,10 @@ where
             match next {
                 None => if let Some((_, message)) = delayed.pop_front() { yield message },
                 Some(None) => {}
-                Some(Some(message)) => if let Some(takes) = way(&link).fate(lane) {
+                Some(Some(message)) => if let Some(takes) = direction(&link).next_delay(lane) {
                     let due = Instant::now() + takes;
                     let place = delayed.partition_point(|(other, _)| *other <= due);
-                    if way(&link).duplicates() {
+                    if direction(&link).duplicates() {
                         delayed.insert(place, (due, message.clone()));
                     }
                     delayed.insert(place, (due, message));
@@ -297,10 +296,10 @@ where
 mod tests {
     use super::*;
 
-    fn way(rules: Rules) -> Way {
-        let way = Way::new(rules);
-        way.set(rules, Some(7));
-        way
+    fn direction(rules: Rules) -> Way {
+        let direction = Way::new(rules);
+        direction.set(rules, Some(7));
+        direction
     }
 
     async fn arriving(rules: Rules, count: u32) -> (Vec<u32>, Counts) {
@@ -338,8 +337,8 @@ mod tests {
     async fn faults_have_their_chances_and_repeat_with_the_same_seed() {
         let faulty = Rules { loss: 0.2, duplicate: 0.2, reorder: 0.2, ..Rules::default() };
         let (arrived, counts) = arriving(faulty, 1000).await;
-        for struck in [counts.lost, counts.duplicated, counts.reordered] {
-            assert!((100..300).contains(&struck), "{counts:?}");
+        for count in [counts.lost, counts.duplicated, counts.reordered] {
+            assert!((100..300).contains(&count), "{counts:?}");
         }
         assert_eq!(arrived.len() as u64, 1000 - counts.lost + counts.duplicated);
         assert!(!arrived.is_sorted(), "some are overtaken");
@@ -350,7 +349,7 @@ mod tests {
     async fn a_cut_link_lets_no_message_pass_and_a_healthy_one_all() {
         assert_eq!(arriving(Rules { cut: true, ..Rules::default() }, 9).await.0, Vec::<u32>::new());
         assert_eq!(arriving(Rules::default(), 9).await.0, (0..9).collect::<Vec<_>>());
-        let cut = way(Rules { cut: true, ..Rules::default() });
+        let cut = direction(Rules { cut: true, ..Rules::default() });
         let waited = tokio::time::timeout(Duration::from_secs(60), cut.carry(Lane::Control)).await;
         assert!(waited.is_err() && cut.counts().cut == 1);
     }
@@ -361,21 +360,21 @@ mod tests {
         let link = Faults::possible(Duration::ZERO).link(&peer).expect("a link");
         let cut = Rules { cut: true, ..Rules::default() };
         assert_eq!(link.carry_transfer(async { 1 }).await, Some(1));
-        for way in [&link.send, &link.receive] {
-            way.set(Rules { loss: 1.0, ..Rules::default() }, None);
+        for direction in [&link.send, &link.receive] {
+            direction.set(Rules { loss: 1.0, ..Rules::default() }, None);
             assert_eq!(link.carry_transfer(async { 2 }).await, Some(2));
-            let cutting = async { way.set(cut, None) };
+            let cutting = async { direction.set(cut, None) };
             let (broken, ()) = tokio::join!(link.carry_transfer(std::future::pending::<()>()), cutting);
             assert_eq!(broken, None);
             assert_eq!(link.carry_transfer(async { 3 }).await, None);
-            assert_eq!(way.counts().cut, 2);
-            way.set(Rules::default(), None);
+            assert_eq!(direction.counts().cut, 2);
+            direction.set(Rules::default(), None);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn heartbeats_are_not_delayed() {
-        let slow = way(Rules { delay: Duration::from_secs(5), ..Rules::default() });
+        let slow = direction(Rules { delay: Duration::from_secs(5), ..Rules::default() });
         let began = Instant::now();
         slow.carry(Lane::Control).await;
         assert_eq!(began.elapsed(), Duration::ZERO);

@@ -1,8 +1,8 @@
-//! Both ends of a snapshot for a member whose table is damaged.
+//! Both ends of a snapshot for a member whose database is corrupt.
 //!
-//! That member cannot start its engine, so no leader sends it a snapshot, and it asks for one instead. Any member may
-//! answer, even without a quorum, because a table holds only committed entries. The receiver acknowledges each piece,
-//! so that the transfer has the same pace as one from the leader (`snapshot`).
+//! That member cannot start its engine, so no leader sends it a snapshot, and it asks for one instead. Any member
+//! may answer, even without a quorum, because a database holds only committed entries. The receiver acknowledges
+//! each piece, so that the transfer has the same pace as one from the leader (`snapshot`).
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::connection::Client;
 use super::pacing::Window;
 use super::progress::ProgressSlot;
 use super::server::{RaftServer, stopped};
-use super::snapshot::{Pace, SNAPSHOT_FORMAT, SNAPSHOT_STALL, Transfer, snapshot_parts};
+use super::snapshot::{Pace, SNAPSHOT_FORMAT, SNAPSHOT_STALL_TIMEOUT, Transfer, snapshot_parts};
 
 impl RaftServer {
     /// The snapshot for `member`, which must contain the entry at index `at_least`. `acknowledgements` are the
@@ -63,10 +63,10 @@ impl RaftServer {
                 next
             };
             let gone = || Err(Status::cancelled("the member does not accept the snapshot"));
-            let next = tokio::time::timeout(SNAPSHOT_STALL, next);
+            let next = tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, next);
             next.map(move |next| next.ok().flatten().unwrap_or_else(gone).map(drop)).boxed()
         });
-        let window = Window::new(self.consensus.inner.pool.distances().timing_of(member).round_trip);
+        let window = Window::new(self.consensus.inner.pool.rtts().timing_of(member).round_trip);
         let meter = ProgressSlot::default().begin(format!("snapshot for the repair of member {member}"));
 
         let (header, transfer) =
@@ -104,14 +104,14 @@ pub async fn fetch(
     mut writer: SnapshotWriter,
     workers: &Workers,
 ) -> Result<ReceivedSnapshot, FetchError> {
-    let stalled = |_| FetchError::Sender(format!("it has sent nothing for {SNAPSHOT_STALL:?}"));
+    let stalled = |_| FetchError::Sender(format!("it has sent nothing for {SNAPSHOT_STALL_TIMEOUT:?}"));
     let (acknowledge, mut arrived) = mpsc::unbounded_channel();
     let requests = stream::iter([request]).chain(stream::poll_fn(move |context| arrived.poll_recv(context)));
-    let answer = tokio::time::timeout(SNAPSHOT_STALL, client.fetch_snapshot(requests)).await;
+    let answer = tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, client.fetch_snapshot(requests)).await;
     let mut parts = answer.map_err(stalled)??.into_inner();
 
     let mut meter = ProgressSlot::default().begin("snapshot for the repair".to_owned());
-    while let Some(part) = tokio::time::timeout(SNAPSHOT_STALL, parts.message()).await.map_err(stalled)?? {
+    while let Some(part) = tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, parts.message()).await.map_err(stalled)?? {
         match part.part {
             Some(pb::snapshot_part::Part::Header(header)) if header.format <= SNAPSHOT_FORMAT => {}
             Some(pb::snapshot_part::Part::Chunk(chunk)) => {

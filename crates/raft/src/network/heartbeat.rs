@@ -1,12 +1,12 @@
-//! Sends heartbeats without waiting for the answers to earlier ones.
+//! Sends heartbeats without waiting for the responses to earlier ones.
 //!
-//! The engine sends one heartbeat at a time, gives it one interval for its answer, and accepts writes only while
-//! a quorum has answered a message that is younger than the election timeout. None of that works on a link whose
-//! round trip is longer than the interval. So each heartbeat runs as a task of its own, and if its answer is not
-//! there in time, the engine is told whether the follower has answered *anything* lately.
+//! The engine sends one heartbeat at a time, gives it one interval for its response, and accepts writes only while a
+//! quorum has answered a message that is younger than the election timeout. None of that works on a link whose round
+//! trip is longer than the interval. So each heartbeat runs as a task of its own, and if its response is not there
+//! in time, the engine is told whether the follower has answered *anything* lately.
 //!
-//! Example: at a round trip of 300 ms, six heartbeats are under way. The answer to the first one arrives while
-//! the engine waits for the seventh, and counts for it.
+//! Example: at a round trip of 300 ms, six heartbeats are in flight. The response to the first one arrives while the
+//! engine waits for the seventh, and counts for it.
 //!
 //! The engine's lease then means "a quorum has answered recently", as check-quorum does in etcd. That is safe,
 //! because no read relies on the lease (`read_index.rs`).
@@ -30,7 +30,7 @@ use super::sent::MessageKind;
 #[derive(Clone)]
 pub struct Heartbeats {
     peer: Arc<Peer>,
-    /// A higher vote from an answer for which the engine no longer waited.
+    /// A higher vote from a response for which the engine no longer waited.
     higher_vote: Arc<Mutex<Option<RaftVote>>>,
 }
 
@@ -57,7 +57,7 @@ impl Heartbeats {
         if let Some(vote) = self.higher_vote.lock().take() {
             return Ok(Err(StreamAppendError::HigherVote(vote)));
         }
-        // A heartbeat may be late, and no answer may fall between two.
+        // A heartbeat may be late, and no response may fall between two.
         let timing = self.peer.timing();
         let lately = timing.heartbeat * 3 / 2 + timing.lease_extension();
         match self.peer.followed_ago(term) {
@@ -84,15 +84,15 @@ async fn send_one(peer: &Peer, request: AppendRequest) -> AppendResult {
     }
 }
 
-/// A member's answer to a leader that asks whether it still leads.
+/// A member's response to a leader that asks whether it still leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confirmation {
     Follows,
     Deposed,
 }
 
-/// Asks a member whether it still follows this leader. The question is a heartbeat, which also reports the
-/// commit, but only its own answer counts.
+/// Asks a member whether it still follows this leader. The question is a heartbeat, which also reports the commit,
+/// but only its own response counts.
 pub async fn ask_to_confirm(
     peer: &Peer,
     vote: RaftVote,

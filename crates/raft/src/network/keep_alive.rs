@@ -21,12 +21,12 @@ use super::super::view::{MemberView, View};
 use super::pool::{LANES, Lane, Peer};
 use super::{RefusalKind, refusal_kind};
 
-/// The pause between two pings on the control lane. The round trip follows a change within three of them.
-const CONTROL_PAUSE: Duration = Duration::from_millis(500);
-/// The pause on the other lanes, whose pings only find dead connections.
-const DATA_PAUSE: Duration = Duration::from_secs(1);
+/// The interval between pings on the control lane. The round trip follows a change within three of them.
+const CONTROL_PING_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval on the other lanes, whose pings only find dead connections.
+const DATA_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between two warnings about the settings.
-const ADVICE_PAUSE: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Consensus {
     /// Runs until the node stops.
@@ -36,10 +36,10 @@ impl Consensus {
         loop {
             let changes = self.changes();
             let view = self.view();
-            let others = view.members.iter().filter(|member| self.is_worth_a_connection(&view, member));
+            let others = view.members.iter().filter(|member| self.needs_connection(&view, member));
             let others: BTreeMap<_, _> = others.map(|member| (member.id, member)).collect();
             tasks.retain(|id, _| others.contains_key(id));
-            self.pool().distances().set_members(others.values().map(|member| (member.id, member.voter)));
+            self.pool().rtts().set_members(others.values().map(|member| (member.id, member.voter)));
             for id in others.into_keys() {
                 let Some(peer) = self.peer(id) else { continue };
                 tasks
@@ -48,22 +48,22 @@ impl Consensus {
             }
 
             if let Some(advice) = self.timing().advice()
-                && advised.is_none_or(|at| at.elapsed() >= ADVICE_PAUSE)
+                && advised.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
             {
                 advised = Some(tokio::time::Instant::now());
                 tracing::warn!("{advice}");
             }
-            let _ = tokio::time::timeout(DATA_PAUSE, changes).await;
+            let _ = tokio::time::timeout(DATA_PING_INTERVAL, changes).await;
         }
     }
 
-    /// A node that has lost its disk stays a member until its successor votes, but nothing answers for it.
-    fn is_worth_a_connection(&self, view: &View, member: &MemberView) -> bool {
-        let has_successor = view
+    /// A node that has lost its disk stays a member until its replacement votes, but nothing answers for it.
+    fn needs_connection(&self, view: &View, member: &MemberView) -> bool {
+        let has_replacement = view
             .members
             .iter()
             .any(|other| other.name == member.name && other.aim == Aim::Replace(member.id));
-        member.name != self.options().name && member.id != self.me() && member.has_started() && !has_successor
+        member.name != self.options().name && member.id != self.me() && member.has_started() && !has_replacement
     }
 }
 
@@ -80,55 +80,55 @@ async fn keep_lane_open(consensus: &Consensus, peer: &Peer, lane: Lane) {
         let applied = peer.own_applied();
         let pinged = ping(peer, lane, Ping { candidacy, time_ms, applied, ..Ping::default() }).await;
         if lane != Lane::Control {
-            consensus.next_tick(DATA_PAUSE).await;
+            consensus.next_tick(DATA_PING_INTERVAL).await;
             continue;
         }
         match pinged {
-            // The first answer on a connection says nothing about the round trip, but the next one does.
-            Pinged::Answered(None) => continue,
-            Pinged::Answered(Some(round_trip)) => {
+            // The first response on a connection says nothing about the round trip, but the next one does.
+            PingOutcome::Answered(None) => continue,
+            PingOutcome::Answered(Some(round_trip)) => {
                 peer.note_round_trip(Some(round_trip));
                 peer.health().note_answer(round_trip);
                 let before = std::mem::replace(&mut bytes_before, traffic());
                 let is_busy = bytes_before - before > QUIET_LINK_BYTES;
-                consensus.pool().distances().note_distance(peer.id(), round_trip, is_busy);
-                // Otherwise a ping is no news: it also passes a link that the laboratory has cut.
+                consensus.pool().rtts().note_min_rtt(peer.id(), round_trip, is_busy);
+                // Otherwise a ping proves nothing, because it also passes a link that the lab has cut.
                 if std::mem::take(&mut was_lost) {
                     peer.note_answer();
                 }
             }
-            Pinged::Refused(why) => peer.health().note_failure(why),
-            Pinged::Lost(why) => {
+            PingOutcome::Refused(why) => peer.health().note_failure(why),
+            PingOutcome::Lost(why) => {
                 peer.health().note_failure(why);
                 was_lost = true;
                 peer.note_round_trip(None);
                 peer.note_silence();
             }
         }
-        tokio::time::sleep(CONTROL_PAUSE).await;
+        tokio::time::sleep(CONTROL_PING_INTERVAL).await;
     }
 }
 
-enum Pinged {
+enum PingOutcome {
     Answered(Option<Duration>),
-    /// The member is there, but is starting or has an objection. Real messages report that.
+    /// The member is reachable, but is starting or rejects this node. Other messages than pings report that.
     Refused(String),
     Lost(String),
 }
 
-async fn ping(peer: &Peer, lane: Lane, ping: Ping) -> Pinged {
+async fn ping(peer: &Peer, lane: Lane, ping: Ping) -> PingOutcome {
     let connection = match peer.connection(lane).await {
         Ok(connection) => connection,
-        Err(why) => return Pinged::Lost(why),
+        Err(why) => return PingOutcome::Lost(why),
     };
     match connection.ping(ping, peer.timing()).await {
-        Ok(round_trip) => Pinged::Answered(round_trip),
+        Ok(round_trip) => PingOutcome::Answered(round_trip),
         Err(status) if refusal_kind(&status).is_some_and(|kind| kind != RefusalKind::WrongAddress) => {
-            Pinged::Refused(status.message().to_owned())
+            PingOutcome::Refused(status.message().to_owned())
         }
         Err(status) => {
             connection.close();
-            Pinged::Lost(status.message().to_owned())
+            PingOutcome::Lost(status.message().to_owned())
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The health of one link, as its pings show it: lost packets, a wrong clock, and the reason why the
 //! other member refuses this one. Only the diagnosis reads this, and no decision of consensus depends on it.
 //!
-//! TCP hides a lost packet, but the answer then comes late. For example, if most pings take 1 ms and every
-//! fourth one takes 200 ms, the median looks healthy although the link loses about 15% of its packets.
+//! TCP hides a lost packet, but the response then comes late. For example, if most pings take 1 ms and every fourth
+//! one takes 200 ms, the median looks healthy although the link loses about 15% of its packets.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,22 +11,22 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The pings of the last fifteen seconds.
-const PINGS: usize = 30;
+const MAX_PINGS: usize = 30;
 /// A retransmission waits at least for the next heartbeat, and ordinary jitter is shorter.
-const LATE: Duration = Duration::from_millis(30);
+const LATE_MARGIN: Duration = Duration::from_millis(30);
 /// Enough readings of the other clock that one of them has met no delay.
 const CLOCK_READINGS: usize = 6;
 
 #[derive(Default)]
-pub struct LinkHealth(Mutex<Observed>);
+pub struct LinkHealth(Mutex<Samples>);
 
 #[derive(Default)]
-struct Observed {
+struct Samples {
     /// Both lists have the oldest first.
     round_trips: VecDeque<Duration>,
     clock_ahead_ms: VecDeque<i64>,
     failure: Option<String>,
-    /// The time of the first failure since the last answer.
+    /// The time of the first failure since the last response.
     failing_since: Option<Instant>,
 }
 
@@ -39,15 +39,15 @@ fn push<T>(list: &mut VecDeque<T>, item: T, limit: usize) {
 
 impl LinkHealth {
     pub(super) fn note_answer(&self, round_trip: Duration) {
-        let mut observed = self.0.lock();
-        (observed.failure, observed.failing_since) = (None, None);
-        push(&mut observed.round_trips, round_trip, PINGS);
+        let mut samples = self.0.lock();
+        (samples.failure, samples.failing_since) = (None, None);
+        push(&mut samples.round_trips, round_trip, MAX_PINGS);
     }
 
     pub(super) fn note_failure(&self, why: String) {
-        let mut observed = self.0.lock();
-        observed.failure = Some(why);
-        observed.failing_since.get_or_insert_with(Instant::now);
+        let mut samples = self.0.lock();
+        samples.failure = Some(why);
+        samples.failing_since.get_or_insert_with(Instant::now);
     }
 
     /// Notes a ping of the other member, which carried `their_ms` and arrived at `own_ms`.
@@ -65,7 +65,7 @@ impl LinkHealth {
         self.0.lock().failing_since.map(|since| since.elapsed())
     }
 
-    /// Whether the other member has ever accepted a ping of this run.
+    /// Whether the other member has ever accepted a ping since this node booted.
     pub fn has_answered(&self) -> bool {
         !self.0.lock().round_trips.is_empty()
     }
@@ -75,7 +75,7 @@ impl LinkHealth {
         let mut times: Vec<Duration> = self.0.lock().round_trips.iter().copied().collect();
         times.sort();
         let Some(usual) = times.get(times.len() / 2) else { return 0 };
-        times.iter().filter(|time| **time > *usual * 5 / 4 + LATE).count() as u64
+        times.iter().filter(|time| **time > *usual * 5 / 4 + LATE_MARGIN).count() as u64
     }
 
     /// How far the other member's clock is ahead. A delay only ever lowers a reading, so the highest one counts.
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn outliers_are_late_but_distance_is_not() {
+    fn outliers_are_late_but_a_long_rtt_is_not() {
         let late = |times_ms: &[u64]| {
             let link = LinkHealth::default();
             times_ms.iter().for_each(|ms| link.note_answer(Duration::from_millis(*ms)));

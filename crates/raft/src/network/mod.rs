@@ -5,11 +5,11 @@
 //!   takes messages back from a connection that the engine no longer uses.
 //! - `server` receives messages for the engine. With `fetch`, a node whose engine cannot start gets a snapshot.
 //! - `pool` has each member's `connection`s, which `keep_alive` keeps open. `addresses` has the new addresses of
-//!   members that have moved, and `link_health` what the pings reveal for a diagnosis.
-//! - `faults` disturbs both directions on demand.
+//!   members that have moved, and `link_health` the ping statistics for a diagnosis.
+//! - `faults` injects faults into both directions on demand.
 //!
-//! Each unary message, and the first one of each stream, has a header: the cluster, the sender and its run,
-//! and the receiver. The receiver checks it (the node's `peers`) before the engine gets the message.
+//! Each unary message, and the first one of each stream, has a header: the cluster, the sender and its boot ID, and
+//! the receiver. The receiver checks it (the node's `peers`) before the engine gets the message.
 
 pub mod addresses;
 pub mod ask;
@@ -50,7 +50,7 @@ const REFUSAL_KEY: &str = "bellwether-refusal";
 pub enum RefusalKind {
     /// The peer belongs to another cluster, or is not the member for which the message was meant.
     WrongAddress,
-    /// The peer knows another run of this data directory, so one of the two directories is a copy.
+    /// The peer knows of another boot from this data directory, so one of the two directories is a copy.
     CopiedDirectory,
     /// The peer is starting or stopping.
     NotReady,

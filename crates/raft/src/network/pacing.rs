@@ -1,8 +1,8 @@
-//! Limits the bytes of a snapshot that are under way, so that the transfer leaves room for everything else.
+//! Limits the bytes of a snapshot that are in flight, so that the transfer leaves room for everything else.
 //!
-//! TCP sends until the queue at the narrowest link overflows. Heartbeats and entries then wait in that queue, or
-//! are dropped from it. So the sender may only have as many bytes under way as arrived within the last one and a
-//! half round trips of the empty link. That keeps the link busy and its queue short, much as TCP Vegas does.
+//! TCP sends until the queue at the narrowest link overflows. Heartbeats and entries then wait in that queue, or are
+//! dropped from it. So the sender may only have as many bytes in flight as arrived within the last one and a half
+//! round trips of the empty link. That keeps the link busy and its queue short, much as TCP Vegas does.
 //!
 //! Example: a link carries 10 MB/s at a round trip of 100 ms, so the window grows to about 1.8 MB. If large
 //! writes fill the queue, fewer bytes of the snapshot arrive in that time, and the window shrinks.
@@ -22,7 +22,7 @@ const MIN_QUEUE: Duration = Duration::from_millis(30);
 pub struct Window {
     /// The shortest round trip so far, which is that of the empty link.
     shortest: Duration,
-    under_way_bytes: usize,
+    in_flight_bytes: usize,
     /// The time and the size of each piece that has arrived lately.
     arrived: VecDeque<(Instant, usize)>,
     /// The sum of the sizes in `arrived`.
@@ -31,17 +31,17 @@ pub struct Window {
 
 impl Window {
     pub fn new(round_trip: Duration) -> Self {
-        Self { shortest: round_trip, under_way_bytes: 0, arrived: VecDeque::new(), arrived_bytes: 0 }
+        Self { shortest: round_trip, in_flight_bytes: 0, arrived: VecDeque::new(), arrived_bytes: 0 }
     }
 
     pub fn note_sent(&mut self, bytes: usize) {
-        self.under_way_bytes += bytes;
+        self.in_flight_bytes += bytes;
     }
 
     pub fn note_arrived(&mut self, bytes: usize, sent: Instant) {
         let now = Instant::now();
         self.shortest = self.shortest.min(now - sent);
-        self.under_way_bytes -= bytes;
+        self.in_flight_bytes -= bytes;
         self.arrived.push_back((now, bytes));
         self.arrived_bytes += bytes;
 
@@ -52,7 +52,7 @@ impl Window {
     }
 
     pub fn is_full(&self) -> bool {
-        self.under_way_bytes >= self.arrived_bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
+        self.in_flight_bytes >= self.arrived_bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
     }
 }
 
@@ -68,16 +68,16 @@ mod tests {
         let (mut window, began) = (Window::new(round_trip), Instant::now());
         let piece = Duration::from_secs_f64(PIECE_BYTES as f64 / bytes_per_second);
         let (mut free_at, mut longest, mut pieces) = (began, Duration::ZERO, 0);
-        let mut under_way = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         while began.elapsed() < Duration::from_secs(20) {
             while !window.is_full() {
                 let now = Instant::now();
                 free_at = free_at.max(now) + piece;
                 longest = longest.max(free_at - now);
-                under_way.push_back((now, free_at + round_trip));
+                in_flight.push_back((now, free_at + round_trip));
                 window.note_sent(PIECE_BYTES);
             }
-            let (sent, answered) = under_way.pop_front().expect("a full window");
+            let (sent, answered) = in_flight.pop_front().expect("a full window");
             tokio::time::sleep_until(answered).await;
             window.note_arrived(PIECE_BYTES, sent);
             pieces += 1;
@@ -90,8 +90,8 @@ mod tests {
         for (bytes_per_second, round_trip_ms) in [(2.5e6, 1), (2.5e6, 40), (2.5e6, 300), (12.5e6, 150)] {
             let round_trip = Duration::from_millis(round_trip_ms);
             let (used, queued) = transfer(bytes_per_second, round_trip).await;
-            let told = format!("{bytes_per_second} B/s at {round_trip:?}: {used:.2} used, {queued:?} queued");
-            assert!(used > 0.9 && queued < round_trip + Duration::from_millis(100), "{told}");
+            let summary = format!("{bytes_per_second} B/s at {round_trip:?}: {used:.2} used, {queued:?} queued");
+            assert!(used > 0.9 && queued < round_trip + Duration::from_millis(100), "{summary}");
         }
     }
 }

@@ -31,7 +31,7 @@ use bellwether_base::types::{LogId, LogIndex, MemberId, MemberName, Term};
 use super::super::Options;
 use super::super::election::{Condition, SharedElection};
 use super::super::events::Events;
-use super::super::timing::{Distances, Timing};
+use super::super::timing::{PeerRtts, Timing};
 use super::super::types::Member;
 use super::addresses::Addresses;
 use super::ask::{MAX_QUESTIONS, is_about_one_question};
@@ -42,11 +42,11 @@ use super::progress::ProgressSlot;
 use super::sent::Sent;
 use super::{RefusalKind, refusal_kind};
 
-/// The pause after a failed connect, plus up to the same time again at random. It is long enough to save
-/// processor time while a peer is down, and short enough to reach a returning peer soon.
-const REDIAL_PAUSE: Duration = Duration::from_millis(30);
+/// The backoff after a failed connect, plus up to the same time again at random. It is long enough to save CPU time
+/// while a peer is down, and short enough to reach a returning peer soon.
+const REDIAL_BACKOFF: Duration = Duration::from_millis(30);
 /// The time for which a replaced connection stays open. It is longer than any answer takes.
-const OLD_CONNECTION_LIFE: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit of open confirmations for reads. A near quorum completes rounds faster than a distant member answers
 /// them, and that member must still have room for heartbeats.
 const MAX_CONFIRMATIONS: usize = MAX_QUESTIONS / 2;
@@ -73,7 +73,7 @@ struct Common {
     addresses: Addresses,
     /// See [`Options::fixed_urls`].
     fixed_urls: BTreeMap<MemberName, String>,
-    distances: Distances,
+    rtts: PeerRtts,
     events: Arc<Events>,
     election: SharedElection,
     refusals: mpsc::UnboundedSender<PeerRefusal>,
@@ -92,14 +92,14 @@ pub struct Peer {
     /// The connections, each with the address to which it was made.
     lanes: [Mutex<Option<(String, Dial)>>; LANES.len()],
     confirmations: Semaphore,
-    /// The time of the peer's last answer that accepted this node as the leader of this term.
+    /// The time of the peer's last response that accepted this node as the leader of this term.
     followed: Mutex<Option<(Term, Instant)>>,
     /// The end of the peer's log when it voted for this node in this term, if this node's log has that entry.
     voted_with: Mutex<Option<(Term, LogId)>>,
     /// The last entry of the latest snapshot that this node has begun to send as the leader of this term.
     sent_snapshot: Mutex<Option<(Term, LogIndex)>>,
     snapshot_progress: ProgressSlot,
-    /// The time of the peer's last answer on the connection of a snapshot.
+    /// The time of the peer's last response on the connection of a snapshot.
     heard_in_transfer: Mutex<Option<Instant>>,
     /// The highest entry that the peer has acknowledged to this node as the leader of this term.
     acknowledged: Mutex<(Term, Option<LogId>)>,
@@ -171,8 +171,8 @@ impl Peer {
         }
     }
 
-    /// Makes one call, with the faults of the link. If the message or its answer is lost, this never returns,
-    /// so the caller sets a deadline.
+    /// Makes one call, with the faults of the link. If the message or its response is lost, this never returns, so
+    /// the caller sets a deadline.
     pub async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let Some(link) = &self.link else { return call.await };
         link.send.carry(Lane::Control).await;
@@ -234,12 +234,12 @@ impl Peer {
 
     /// The deadlines for this peer.
     pub fn timing(&self) -> Timing {
-        self.common.distances.timing_of(self.id)
+        self.common.rtts.timing_of(self.id)
     }
 
     /// Notes the time that a ping took, or that the peer does not answer pings.
     pub(super) fn note_round_trip(&self, sample: Option<Duration>) {
-        self.common.distances.note(self.id, sample);
+        self.common.rtts.note(self.id, sample);
     }
 
     /// The lane's connection. If it is missing, a task makes it, and continues if the caller gives up.
@@ -265,8 +265,8 @@ impl Peer {
         let dial = async move {
             let opened = opening.await;
             if opened.is_err() {
-                let jitter = rand::RngExt::random_range(&mut rng(), 0..REDIAL_PAUSE.as_millis() as u64);
-                tokio::time::sleep(REDIAL_PAUSE + Duration::from_millis(jitter)).await;
+                let jitter = rand::RngExt::random_range(&mut rng(), 0..REDIAL_BACKOFF.as_millis() as u64);
+                tokio::time::sleep(REDIAL_BACKOFF + Duration::from_millis(jitter)).await;
             }
             opened.map(Arc::new)
         };
@@ -283,8 +283,8 @@ impl Peer {
     }
 
     /// Returns when the peer has accepted a ping on this connection. Large messages wait for that, because they
-    /// would occupy a thin link before the peer can refuse them. A node that has lost its disk refuses
-    /// everything that is meant for its former self, exactly while it needs the link for its snapshot.
+    /// would occupy a slow link before the peer can refuse them. A node that has lost its disk refuses everything
+    /// that is meant for its previous incarnation, exactly while it needs the link for its snapshot.
     pub(super) async fn admission(&self, connection: &Connection) -> Result<(), String> {
         if !connection.is_admitted() {
             connection
@@ -307,7 +307,7 @@ impl Peer {
         self.renewals.fetch_add(1, Ordering::Relaxed);
         let old = LANES.map(|lane| self.lanes[lane as usize].lock().take());
         tokio::spawn(async move {
-            tokio::time::sleep(OLD_CONNECTION_LIFE).await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
             drop(old);
         });
     }
@@ -365,8 +365,8 @@ impl Peer {
         &self.confirmations
     }
 
-    /// Notes that the peer has accepted a message that this leader of `term` sent at `sent`. A late answer
-    /// proves nothing about the present: it may have waited while this process was paused.
+    /// Notes that the peer has accepted a message that this leader of `term` sent at `sent`. A late response proves
+    /// nothing about the present: it may have waited while this process was paused.
     pub(super) fn note_following(&self, term: Term, sent: Instant) {
         let now = Instant::now();
         if now - sent <= self.timing().answer() {
@@ -429,7 +429,7 @@ impl Peer {
 
     /// Whether the peer's disk has lost an entry: the peer denies an entry that it has acknowledged to this
     /// node in the same term.
-    pub fn has_forgotten(&self, term: Term, denied: LogId) -> bool {
+    pub fn has_lost_entry(&self, term: Term, denied: LogId) -> bool {
         let acknowledged = self.acknowledged.lock();
         acknowledged.0 == term && acknowledged.1.is_some_and(|last| denied.index <= last.index)
     }
@@ -447,7 +447,7 @@ pub struct PeerPool {
 }
 
 /// Events from the peers that the node and the engine must handle.
-pub struct PeerNews {
+pub struct PeerEvents {
     pub refusals: mpsc::UnboundedReceiver<PeerRefusal>,
     /// Peers that answer again.
     pub returned: mpsc::UnboundedReceiver<MemberId>,
@@ -462,16 +462,16 @@ impl PeerPool {
         metrics: Arc<Metrics>,
         events: Arc<Events>,
         election: SharedElection,
-    ) -> (Self, PeerNews) {
+    ) -> (Self, PeerEvents) {
         let (refusals, refused) = mpsc::unbounded_channel();
         let (returned, returns) = mpsc::unbounded_channel();
         // The header gets its receiver from each peer.
-        let (distances, header) = (Distances::new(options.timing), options.header_to(MemberId(0)));
+        let (rtts, header) = (PeerRtts::new(options.timing), options.header_to(MemberId(0)));
         let common = Common {
             net,
             addresses,
             fixed_urls: options.fixed_urls.clone(),
-            distances,
+            rtts,
             events,
             election,
             refusals,
@@ -479,7 +479,7 @@ impl PeerPool {
             applied: OnceLock::new(),
         };
         let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
-        (pool, PeerNews { refusals: refused, returned: returns })
+        (pool, PeerEvents { refusals: refused, returned: returns })
     }
 
     pub(crate) fn report_applied(&self, applied: watch::Receiver<Option<LogId>>) {
@@ -492,8 +492,8 @@ impl PeerPool {
         self.peers.lock().values().for_each(|peer| peer.renew());
     }
 
-    pub fn distances(&self) -> &Distances {
-        &self.common.distances
+    pub fn rtts(&self) -> &PeerRtts {
+        &self.common.rtts
     }
 
     pub fn addresses(&self) -> &Addresses {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The time between two lines in the log about one transfer.
-const LOG_EVERY: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotProgress {
@@ -39,7 +39,7 @@ impl fmt::Display for SnapshotProgress {
     }
 }
 
-/// The place in which a transfer shows its progress. Clones share it.
+/// The slot in which a transfer publishes its progress. Clones share it.
 #[derive(Clone, Default)]
 pub struct ProgressSlot(Arc<Mutex<Option<SnapshotProgress>>>);
 
@@ -77,7 +77,7 @@ impl Meter {
             bytes_per_second: (self.bytes as f64 / seconds) as u64,
         };
         *self.slot.0.lock() = Some(progress);
-        if self.logged.elapsed() >= LOG_EVERY {
+        if self.logged.elapsed() >= LOG_INTERVAL {
             self.logged = Instant::now();
             tracing::info!("{}: {progress}", self.what);
         }

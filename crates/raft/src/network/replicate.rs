@@ -1,5 +1,5 @@
-//! Streams log entries to a follower, without waiting for the answers to earlier ones. Both ends of
-//! the stream are here: the leader runs [`replicate`], and the follower [`RaftServer::append`].
+//! Streams log entries to a follower, without waiting for the responses to earlier ones. Both ends of the stream are
+//! here: the leader runs [`replicate`], and the follower [`RaftServer::append`].
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -27,12 +27,12 @@ use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
 /// The time for which the report of a commit waits for entries that can carry it.
 const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
-/// The messages of one stream that wait for their answers.
+/// The messages of one stream that wait for their responses.
 #[derive(Default)]
 struct Unanswered {
     /// The time at which each was sent, and its size, the oldest first.
     messages: VecDeque<(Instant, usize)>,
-    /// True after more answers than messages, which only the laboratory causes.
+    /// True after more responses than messages, which only the lab causes.
     miscounted: bool,
 }
 
@@ -49,9 +49,9 @@ impl Unanswered {
     }
 
     /// The time that the next answer may take. openraft itself has no deadline for a stream.
-    fn patience(&self, peer: &Peer) -> Duration {
+    fn response_timeout(&self, peer: &Peer) -> Duration {
         let bytes = self.messages.front().map_or(0, |(_, bytes)| *bytes as u64);
-        // The laboratory may change the delay at any time.
+        // The lab may change the delay at any time.
         let delay = peer.link().map_or(Duration::ZERO, |link| link.delay());
         peer.timing().answer() + Timing::transmission(bytes) + delay
     }
@@ -91,7 +91,7 @@ where
     }
 }
 
-/// The answer to a request with entries that the follower had when it voted for this leader.
+/// The response to a request with entries that the follower had when it voted for this leader.
 ///
 /// A new leader finds the end of each follower's log by bisection, with one round trip for each step, and commits
 /// nothing until then. But the vote has named that end, and was on disk together with it. If the leader has the
@@ -105,15 +105,15 @@ fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
     Some(matched)
 }
 
-/// Sends requests as they come, and yields the answers in order.
+/// Sends requests as they come, and yields the responses in order.
 ///
 /// - The stream takes one request before it connects. If it failed before that, openraft would start it again
 ///   without a pause.
 /// - When the stream ends or is dropped, the requests are dropped, too. Otherwise the old connection could
 ///   take requests that the next stream must send.
-/// - The stream ends without an error only after all answers. Otherwise the engine would continue with
-///   requests that it has given up in the meantime.
-/// - If the follower owes an answer and sends none for one to two times [`Unanswered::patience`], the stream
+/// - The stream ends without an error only after all responses. Otherwise the engine would continue with requests
+///   that it has given up in the meantime.
+/// - If the follower owes a response and sends none for one to two times [`Unanswered::response_timeout`], the stream
 ///   fails, and the next one has a new connection.
 pub fn replicate<S>(peer: Arc<Peer>, mut requests: S) -> impl Stream<Item = AppendResult> + Send
 where
@@ -136,16 +136,16 @@ where
         };
 
         let unanswered = Arc::<Mutex<Unanswered>>::default();
-        let patience = || unanswered.lock().patience(&peer);
+        let response_timeout = || unanswered.lock().response_timeout(&peer);
         let all_answered = || unanswered.lock().is_empty();
         let messages = outgoing(first, requests, peer.clone(), unanswered.clone());
         let messages = through(peer.link().cloned(), |link| &link.send, Lane::Bulk, Box::pin(messages));
         let mut messages = Box::pin(messages.peekable());
-        // The peer waits only some time for the first message, so the call begins after the laboratory's delay.
-        tokio::time::timeout(patience() * 2, messages.as_mut().peek()).await.map(drop).map_err(|_| silent())?;
+        // The peer waits only some time for the first message, so the call begins after the lab's delay.
+        tokio::time::timeout(response_timeout() * 2, messages.as_mut().peek()).await.map(drop).map_err(|_| silent())?;
         let (messages, _revoker) = revocable(messages);
         let mut client = bulk.client();
-        let opening = bulk.unless_closed(tokio::time::timeout(patience() * 2, client.append(messages)));
+        let opening = bulk.unless_closed(tokio::time::timeout(response_timeout() * 2, client.append(messages)));
         let opened = opening.await.and_then(Result::ok).ok_or_else(silent)?;
         let replies = opened.map_err(|status| unreachable(peer.failed(&bulk, &status)))?.into_inner();
 
@@ -153,7 +153,7 @@ where
         let mut replies = pin!(replies.take_until(bulk.closed()));
         let mut stalled = false;
         loop {
-            match tokio::time::timeout(patience(), replies.next()).await {
+            match tokio::time::timeout(response_timeout(), replies.next()).await {
                 Ok(Some(reply)) => {
                     let reply = reply.map_err(|status| unreachable(peer.failed(&bulk, &status)))?;
                     let sent = unanswered.lock().note_answer();

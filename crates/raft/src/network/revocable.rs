@@ -1,7 +1,7 @@
 //! A stream that its owner can take back from the connection that sends it.
 //!
-//! A connection may keep the stream that it sends, even when nobody waits for the answers any more. But each
-//! poll of the engine's streams takes a message from the engine, so an unused connection must not poll them.
+//! A connection may keep the stream that it sends, even when nobody waits for the responses any more. But each poll
+//! of the engine's streams takes a message from the engine, so an unused connection must not poll them.
 
 use std::pin::Pin;
 use std::sync::Arc;

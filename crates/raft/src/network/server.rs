@@ -27,7 +27,7 @@ use super::snapshot::SNAPSHOT_FORMAT;
 use super::{RefusalKind, refusal};
 
 /// After this time, a heartbeat is answered without the disk. It is short enough for the shortest leases.
-const BUSY_DISK: Duration = Duration::from_millis(20);
+const BUSY_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The side of a running engine that answers other members.
 #[derive(Clone)]
@@ -75,7 +75,7 @@ pub(super) fn vote_request_from_pb(message: pb::VoteRequest) -> Result<VoteReque
 impl RaftServer {
     /// Whether this node declines the leadership.
     pub(super) fn declines(&self) -> bool {
-        self.consensus.inner.election.standing().fitness() != Fitness::Able
+        self.consensus.inner.election.standing().fitness() != Fitness::Fit
     }
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
@@ -105,7 +105,7 @@ impl RaftServer {
         let (vote, prev) = (request.vote, request.prev_log_id);
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let mut answering = pin!(self.consensus.inner.raft.append_entries(request));
-        let response = match tokio::time::timeout(BUSY_DISK, &mut answering).await {
+        let response = match tokio::time::timeout(BUSY_DISK_TIMEOUT, &mut answering).await {
             Ok(response) => response,
             Err(_) if self.follows_while_writing(&vote) => {
                 self.consensus.inner.election.note_message(&vote);
@@ -139,12 +139,12 @@ impl RaftServer {
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
-        let response = self.consensus.answer_vote(vote_request_from_pb(message)?).await;
+        let response = self.consensus.handle_vote(vote_request_from_pb(message)?).await;
         Ok(self.vote_reply(response.map_err(stopped)?))
     }
 
     pub async fn pre_vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
-        let response = self.consensus.answer_pre_vote(vote_request_from_pb(message)?).await;
+        let response = self.consensus.handle_pre_vote(vote_request_from_pb(message)?).await;
         Ok(self.vote_reply(response.map_err(stopped)?))
     }
 
@@ -169,14 +169,14 @@ impl RaftServer {
         }
         let from = vote_from_pb(message.from_leader).map_err(malformed)?;
         let last = message.last.map(log_id_from_pb);
-        self.consensus.note_handover(from.leader_id.term);
+        self.consensus.note_transfer_started(from.leader_id.term);
         if message.to == self.consensus.inner.options.me.0 {
-            self.consensus.note_appointment(from.leader_id.term, self.consensus.me(), message.by_operator);
+            self.consensus.note_transfer(from.leader_id.term, self.consensus.me(), message.by_operator);
             // The last entries may be on their way, and the engine would wait for them only as long as on a LAN.
             let mut flushed = self.consensus.inner.raft.watch_log_progress();
             let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));
             let _ =
-                tokio::time::timeout(self.consensus.inner.pool.distances().timing().prompt(), arrived).await;
+                tokio::time::timeout(self.consensus.inner.pool.rtts().timing().prompt(), arrived).await;
         }
         let request = TransferLeaderRequest::new(from, message.to, last);
         let response = self.consensus.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;

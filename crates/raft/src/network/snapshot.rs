@@ -1,8 +1,8 @@
 //! Sends snapshots. A transfer lasts as long as the peer accepts its parts. The engine sends nothing else to
 //! the peer in the meantime, so a transfer without progress must end and start again.
 //!
-//! Each transfer has a connection of its own. A ping follows each piece on it, and its answer tells that the
-//! piece has arrived, which `pacing` needs to know.
+//! Each transfer has a connection of its own. A ping follows each piece on it, and its response tells that the piece
+//! has arrived, which `pacing` needs to know.
 
 use std::future::Future;
 use std::pin::pin;
@@ -32,12 +32,12 @@ use super::revocable::revocable;
 
 /// A transfer fails when the peer accepts no part for this time, which is far longer than a busy disk needs
 /// to write a part. The whole transfer has no limit.
-pub(super) const SNAPSHOT_STALL: Duration = Duration::from_secs(20);
-/// The time from the last part to the answer, in which the peer checks, syncs and installs the snapshot.
+pub(super) const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time from the last part to the response, in which the peer checks, syncs and installs the snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
-/// The pause between two pings that check whether the peer is still there.
-const PING_PAUSE: Duration = Duration::from_secs(1);
-/// The size of one message. On a thin link, a heartbeat may have to wait for one.
+/// The interval between pings that check whether the peer is still there.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The size of one message. On a slow link, a heartbeat may have to wait for one.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The format of the snapshot stream's header.
 pub const SNAPSHOT_FORMAT: u32 = 1;
@@ -54,7 +54,7 @@ pub(super) struct Transfer {
 
 impl Transfer {
     pub fn begin(meter: Meter) -> Arc<Self> {
-        let due = Mutex::new(Instant::now() + SNAPSHOT_STALL);
+        let due = Mutex::new(Instant::now() + SNAPSHOT_STALL_TIMEOUT);
         Arc::new(Self { due, failure: Mutex::default(), meter: Mutex::new(meter) })
     }
 
@@ -70,7 +70,7 @@ impl Transfer {
         self.failure.lock().take()
     }
 
-    /// Returns the answer of `call`, or `None` if the transfer makes no progress.
+    /// Returns the response of `call`, or `None` if the transfer makes no progress.
     async fn unless_stalled<T>(&self, call: impl Future<Output = T>) -> Option<T> {
         let mut call = pin!(call);
         loop {
@@ -84,7 +84,7 @@ impl Transfer {
     }
 }
 
-/// Everything that follows the arrival of the pieces.
+/// The flow control of a transfer, which tracks the arrival of the pieces.
 pub(super) struct Pace {
     /// Is called after each piece. The future ends when that piece has arrived.
     pub arrival: Box<dyn FnMut() -> BoxFuture<'static, Result<(), Status>> + Send>,
@@ -117,7 +117,7 @@ pub(super) fn snapshot_parts(
                 Err(error) => return transfer.fail(error),
             };
             while !chunk.is_empty() {
-                // Takes the answers that are there, and waits for more while the window is full.
+                // Takes the responses that are there, and waits for more while the window is full.
                 while let Some((answer, bytes, sent)) = match window.is_full() {
                     true => arrivals.next().await,
                     false => arrivals.next().now_or_never().flatten(),
@@ -127,7 +127,7 @@ pub(super) fn snapshot_parts(
                     }
                     window.note_arrived(bytes, sent);
                     transfer.meter.lock().add(bytes, expected_bytes);
-                    transfer.expect_within(SNAPSHOT_STALL);
+                    transfer.expect_within(SNAPSHOT_STALL_TIMEOUT);
                 }
 
                 let piece = chunk.split_to(chunk.len().min(PIECE_BYTES));
@@ -144,13 +144,13 @@ pub(super) fn snapshot_parts(
 /// its machine has lost power.
 async fn until_silent(peer: &Peer, connection: &Connection) {
     while let Ok(Ok(())) =
-        tokio::time::timeout(SNAPSHOT_STALL, connection.send_ping(pb::Ping::default())).await
+        tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, connection.send_ping(pb::Ping::default())).await
     {
         peer.note_heard_in_transfer();
-        tokio::time::sleep(PING_PAUSE).await;
+        tokio::time::sleep(PING_INTERVAL).await;
     }
     // The call may have failed for the same reason, and knows more about it.
-    tokio::time::sleep(PING_PAUSE).await;
+    tokio::time::sleep(PING_INTERVAL).await;
 }
 
 /// Sends a snapshot and waits until it is installed. Returns the vote of the peer.
@@ -227,7 +227,7 @@ mod tests {
     async fn a_transfer_without_progress_fails_soon() {
         let began = Instant::now();
         assert_eq!(transfer().unless_stalled(std::future::pending::<()>()).await, None);
-        assert_eq!(began.elapsed(), SNAPSHOT_STALL);
+        assert_eq!(began.elapsed(), SNAPSHOT_STALL_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
@@ -235,8 +235,8 @@ mod tests {
         let transfer = transfer();
         let taking = async {
             for _ in 0..1000 {
-                tokio::time::sleep(SNAPSHOT_STALL * 9 / 10).await;
-                transfer.expect_within(SNAPSHOT_STALL);
+                tokio::time::sleep(SNAPSHOT_STALL_TIMEOUT * 9 / 10).await;
+                transfer.expect_within(SNAPSHOT_STALL_TIMEOUT);
             }
             transfer.expect_within(INSTALL_TIMEOUT);
             tokio::time::sleep(INSTALL_TIMEOUT * 9 / 10).await;

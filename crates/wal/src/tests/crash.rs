@@ -31,9 +31,9 @@ fn open_scaled(disk: &FakeDisk, scale: usize) -> io::Result<Log> {
 }
 
 /// The changes that a history made, and those that were acknowledged.
-struct Promises {
+struct Expectations {
     /// The states of the log: empty at first, then one state after each change.
-    states: Vec<Held>,
+    states: Vec<LogModel>,
     /// The index of the last acknowledged state. A crash must not bring back an older one.
     acknowledged: usize,
     /// The committed marks that were saved.
@@ -41,13 +41,13 @@ struct Promises {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Held {
+struct LogModel {
     vote: Option<Vote>,
     purged: Option<LogId>,
     entries: Vec<LogId>,
 }
 
-impl Held {
+impl LogModel {
     fn of(log: &Log) -> Self {
         let ids = everything(log).into_iter().map(|read| {
             assert_eq!(read, entry(read.id, read.payload.len()), "the payload follows from the id");
@@ -57,44 +57,44 @@ impl Held {
     }
 }
 
-type SharedPromises = Arc<Mutex<Promises>>;
+type SharedExpectations = Arc<Mutex<Expectations>>;
 
 /// Notes a change before the log gets it. Returns the number with which to acknowledge the change.
-fn hand_over(promises: &SharedPromises, change: impl FnOnce(&mut Held)) -> usize {
-    let mut promises = promises.lock();
-    let mut held = promises.states.last().expect("it begins with one").clone();
+fn record_change(expected: &SharedExpectations, change: impl FnOnce(&mut LogModel)) -> usize {
+    let mut expected = expected.lock();
+    let mut held = expected.states.last().expect("it begins with one").clone();
     change(&mut held);
-    promises.states.push(held);
-    promises.states.len() - 1
+    expected.states.push(held);
+    expected.states.len() - 1
 }
 
-fn acknowledge(promises: &SharedPromises, number: usize) {
-    let mut promises = promises.lock();
-    promises.acknowledged = promises.acknowledged.max(number);
+fn acknowledge(expected: &SharedExpectations, number: usize) {
+    let mut expected = expected.lock();
+    expected.acknowledged = expected.acknowledged.max(number);
 }
 
-fn append_noted(log: &Log, promises: &SharedPromises, new: Vec<Entry>) -> io::Result<()> {
-    let number = hand_over(promises, |held| held.entries.extend(new.iter().map(|e| e.id)));
-    let promises = promises.clone();
-    log.append(new, Box::new(move |result| result.iter().for_each(|()| acknowledge(&promises, number))))
+fn append_noted(log: &Log, expected: &SharedExpectations, new: Vec<Entry>) -> io::Result<()> {
+    let number = record_change(expected, |held| held.entries.extend(new.iter().map(|e| e.id)));
+    let expected = expected.clone();
+    log.append(new, Box::new(move |result| result.iter().for_each(|()| acknowledge(&expected, number))))
 }
 
-async fn vote_noted(log: &Log, promises: &SharedPromises, term: Term) -> io::Result<()> {
-    let number = hand_over(promises, |held| held.vote = Some(vote(term)));
+async fn vote_noted(log: &Log, expected: &SharedExpectations, term: Term) -> io::Result<()> {
+    let number = record_change(expected, |held| held.vote = Some(vote(term)));
     log.save_vote(vote(term)).await?;
-    acknowledge(promises, number);
+    acknowledge(expected, number);
     Ok(())
 }
 
-async fn truncate_noted(log: &Log, promises: &SharedPromises, last: LogId) -> io::Result<()> {
-    let number = hand_over(promises, |held| held.entries.retain(|id| id.index <= last.index));
+async fn truncate_noted(log: &Log, expected: &SharedExpectations, last: LogId) -> io::Result<()> {
+    let number = record_change(expected, |held| held.entries.retain(|id| id.index <= last.index));
     log.truncate_after(Some(last)).await?;
-    acknowledge(promises, number);
+    acknowledge(expected, number);
     Ok(())
 }
 
-async fn purge_noted(log: &Log, promises: &SharedPromises, upto: LogId) -> io::Result<()> {
-    hand_over(promises, |held| {
+async fn purge_noted(log: &Log, expected: &SharedExpectations, upto: LogId) -> io::Result<()> {
+    record_change(expected, |held| {
         held.purged = Some(upto);
         held.entries.retain(|id| id.index > upto.index);
     });
@@ -102,8 +102,8 @@ async fn purge_noted(log: &Log, promises: &SharedPromises, upto: LogId) -> io::R
 }
 
 /// Saves a mark and has it written alone, at the place of the next frame.
-async fn mark(log: &Log, promises: &SharedPromises, committed: LogId) -> io::Result<()> {
-    promises.lock().marks.push(Some(committed));
+async fn mark(log: &Log, expected: &SharedExpectations, committed: LogId) -> io::Result<()> {
+    expected.lock().marks.push(Some(committed));
     log.flush().await?;
     log.save_committed(Some(committed))?;
     linger(log).await;
@@ -111,37 +111,37 @@ async fn mark(log: &Log, promises: &SharedPromises, committed: LogId) -> io::Res
 }
 
 /// Appends, votes, truncates and purges over several segments. Ends at the first error.
-async fn script(disk: &FakeDisk, promises: &SharedPromises, scale: usize) -> io::Result<()> {
+async fn script(disk: &FakeDisk, expected: &SharedExpectations, scale: usize) -> io::Result<()> {
     let log = open_scaled(disk, scale)?;
-    vote_noted(&log, promises, 1).await?;
-    append_noted(&log, promises, entries(1, 0..3, scale * 30))?;
-    append_noted(&log, promises, entries(1, 3..4, scale * 700))?;
-    mark(&log, promises, id(1, 2)).await?;
-    append_noted(&log, promises, entries(1, 4..8, scale * 200))?;
-    vote_noted(&log, promises, 2).await?;
-    truncate_noted(&log, promises, id(1, 5)).await?;
-    append_noted(&log, promises, entries(2, 6..9, scale * 300))?;
+    vote_noted(&log, expected, 1).await?;
+    append_noted(&log, expected, entries(1, 0..3, scale * 30))?;
+    append_noted(&log, expected, entries(1, 3..4, scale * 700))?;
+    mark(&log, expected, id(1, 2)).await?;
+    append_noted(&log, expected, entries(1, 4..8, scale * 200))?;
+    vote_noted(&log, expected, 2).await?;
+    truncate_noted(&log, expected, id(1, 5)).await?;
+    append_noted(&log, expected, entries(2, 6..9, scale * 300))?;
     log.flush().await?;
-    mark(&log, promises, id(1, 3)).await?;
-    mark(&log, promises, id(1, 4)).await?;
-    purge_noted(&log, promises, id(1, 3)).await?;
-    append_noted(&log, promises, entries(2, 9..12, scale * 400))?;
-    vote_noted(&log, promises, 3).await?;
-    mark(&log, promises, id(2, 9)).await?;
-    append_noted(&log, promises, entries(3, 12..13, scale * 3 * SEGMENT_BYTES as usize))?;
-    purge_noted(&log, promises, id(2, 10)).await?;
+    mark(&log, expected, id(1, 3)).await?;
+    mark(&log, expected, id(1, 4)).await?;
+    purge_noted(&log, expected, id(1, 3)).await?;
+    append_noted(&log, expected, entries(2, 9..12, scale * 400))?;
+    vote_noted(&log, expected, 3).await?;
+    mark(&log, expected, id(2, 9)).await?;
+    append_noted(&log, expected, entries(3, 12..13, scale * 3 * SEGMENT_BYTES as usize))?;
+    purge_noted(&log, expected, id(2, 10)).await?;
     log.flush().await?;
-    truncate_noted(&log, promises, id(2, 11)).await?;
-    append_noted(&log, promises, entries(4, 12..20, scale * 150))?;
+    truncate_noted(&log, expected, id(2, 11)).await?;
+    append_noted(&log, expected, entries(4, 12..20, scale * 150))?;
     log.flush().await?;
-    vote_noted(&log, promises, 4).await
+    vote_noted(&log, expected, 4).await
 }
 
 /// Makes changes in a random order. Most of them begin while earlier ones are still in progress:
 /// for example a vote between an append and its truncation, and a purge after both.
 async fn random_script(
     disk: &FakeDisk,
-    promises: &SharedPromises,
+    expected: &SharedExpectations,
     seed: u64,
     scale: usize,
 ) -> io::Result<()> {
@@ -151,15 +151,15 @@ async fn random_script(
     let mut waiting = FuturesUnordered::new();
     for _ in 0..30 {
         let last = log.last_id().map_or(0, |id| id.index + 1);
-        let held = promises.lock().states.last().expect("it begins with one").clone();
+        let held = expected.lock().states.last().expect("it begins with one").clone();
         let middle = held.entries.get(held.entries.len() / 2).copied();
         match (rng.random_range(0..8), middle) {
             (0, _) => {
                 term += 1;
-                waiting.push(vote_noted(&log, promises, term).boxed_local());
+                waiting.push(vote_noted(&log, expected, term).boxed_local());
             }
-            (1, Some(middle)) => waiting.push(truncate_noted(&log, promises, middle).boxed_local()),
-            (2, Some(middle)) => purge_noted(&log, promises, middle).await?,
+            (1, Some(middle)) => waiting.push(truncate_noted(&log, expected, middle).boxed_local()),
+            (2, Some(middle)) => purge_noted(&log, expected, middle).await?,
             (3, _) => {
                 while let Some(done) = waiting.next().await {
                     done?
@@ -167,7 +167,7 @@ async fn random_script(
             }
             _ => {
                 let bytes = scale * rng.random_range(1..600);
-                append_noted(&log, promises, entries(term, last..last + rng.random_range(1..4), bytes))?;
+                append_noted(&log, expected, entries(term, last..last + rng.random_range(1..4), bytes))?;
             }
         }
         // The changes have been made in this order. A change becomes durable when the worker writes it.
@@ -182,13 +182,13 @@ async fn random_script(
 }
 
 /// Checks that the log is in its last acknowledged state or in a later one.
-fn check_promises(promises: &SharedPromises, log: &Log) -> Result<(), String> {
-    let promises = promises.lock();
-    let allowed = &promises.states[promises.acknowledged..];
-    if !promises.marks.contains(&log.committed()) {
+fn check_expectations(expected: &SharedExpectations, log: &Log) -> Result<(), String> {
+    let expected = expected.lock();
+    let allowed = &expected.states[expected.acknowledged..];
+    if !expected.marks.contains(&log.committed()) {
         return Err(format!("committed is {:?}, which was never saved", log.committed()));
     }
-    let held = Held::of(log);
+    let held = LogModel::of(log);
     if allowed.contains(&held) { Ok(()) } else { Err(format!("{held:?} is none of {allowed:?}")) }
 }
 
@@ -196,9 +196,9 @@ fn check_promises(promises: &SharedPromises, log: &Log) -> Result<(), String> {
 async fn check_rest(log: Log, disk: &FakeDisk, scale: usize) -> Result<(), String> {
     let next = log.last_id().map_or(0, |id| id.index + 1);
     append(&log, entries(9, next..next + 5, scale * 300)).await.map_err(|error| error.to_string())?;
-    let before = Held::of(&log);
+    let before = LogModel::of(&log);
     drop(log);
-    let after = Held::of(&open_scaled(disk, scale).map_err(|error| error.to_string())?);
+    let after = LogModel::of(&open_scaled(disk, scale).map_err(|error| error.to_string())?);
     if before == after { Ok(()) } else { Err(format!("after one more restart {before:?} is {after:?}")) }
 }
 
@@ -215,12 +215,12 @@ fn crash_at(disk: &FakeDisk, operations: u64, seed: u64, which: Script) -> Optio
     let mut rng = SmallRng::seed_from_u64(seed);
     let scale = scale(seed);
     simulate(async {
-        let promises = Promises { states: vec![Held::default()], acknowledged: 0, marks: vec![None] };
-        let promises = Arc::new(Mutex::new(promises));
+        let expected = Expectations { states: vec![LogModel::default()], acknowledged: 0, marks: vec![None] };
+        let expected = Arc::new(Mutex::new(expected));
         disk.stop_after(operations);
         let ended = match which {
-            Script::Written => script(disk, &promises, scale).await,
-            Script::Random(seed) => random_script(disk, &promises, seed, scale).await,
+            Script::Written => script(disk, &expected, scale).await,
+            Script::Random(seed) => random_script(disk, &expected, seed, scale).await,
         };
         if !disk.stopped() {
             ended.expect("nothing fails before the cut");
@@ -234,15 +234,15 @@ fn crash_at(disk: &FakeDisk, operations: u64, seed: u64, which: Script) -> Optio
             Ok(log) => log,
             Err(error) => return Some(Err(error.to_string())),
         };
-        if let Err(why) = check_promises(&promises, &log) {
+        if let Err(why) = check_expectations(&expected, &log) {
             return Some(Err(why));
         }
         Some(check_rest(log, disk, scale).await)
     })
 }
 
-/// Returns all crash points that break a promise, each with the call that reproduces it.
-fn broken_promises(disk: impl Fn() -> FakeDisk) -> Vec<String> {
+/// Returns all crash points that violate a guarantee, each with the call that reproduces it.
+fn violations(disk: impl Fn() -> FakeDisk) -> Vec<String> {
     let mut broken = Vec::new();
     for operations in 0.. {
         for variant in 0..VARIANTS {
@@ -262,8 +262,8 @@ fn broken_promises(disk: impl Fn() -> FakeDisk) -> Vec<String> {
 
 #[test]
 fn nothing_acknowledged_is_lost_wherever_the_power_goes() {
-    let broken = broken_promises(FakeDisk::new);
-    assert!(broken.is_empty(), "{} broken promises, such as\n{}", broken.len(), broken[0]);
+    let broken = violations(FakeDisk::new);
+    assert!(broken.is_empty(), "{} violations, such as\n{}", broken.len(), broken[0]);
 }
 
 /// The number of random scripts, and the number of power cuts in each.
@@ -272,13 +272,13 @@ const CUTS: u64 = 25;
 
 #[test]
 fn no_order_of_changes_loses_what_was_acknowledged() {
-    let mut struck = 0;
+    let mut cuts_injected = 0;
     for seed in 0..RANDOM_SCRIPTS {
         for cut in 0..CUTS {
             // The first cuts are close together, because a script creates its files at the beginning.
             let operations = cut * cut / 4;
             match crash_at(&FakeDisk::new(), operations, seed * CUTS + cut, Script::Random(seed)) {
-                Some(Ok(())) => struck += 1,
+                Some(Ok(())) => cuts_injected += 1,
                 Some(Err(why)) => {
                     panic!("crash_at(_, {operations}, {}, Random({seed})): {why}", seed * CUTS + cut)
                 }
@@ -286,13 +286,13 @@ fn no_order_of_changes_loses_what_was_acknowledged() {
             }
         }
     }
-    assert!(struck > RANDOM_SCRIPTS * CUTS / 3, "{struck} cuts struck");
+    assert!(cuts_injected > RANDOM_SCRIPTS * CUTS / 3, "{cuts_injected} cuts were injected");
 }
 
 /// The counter-test: if the disk ignores syncs, the tests above find lost entries.
 #[test]
 fn without_syncs_acknowledged_entries_are_lost() {
-    let broken = broken_promises(|| {
+    let broken = violations(|| {
         let disk = FakeDisk::new();
         disk.ignore_syncs(true);
         disk

@@ -1,4 +1,4 @@
-//! Damaged logs: flipped bits, missing files and newer formats.
+//! Corrupt logs: flipped bits, missing files and newer formats.
 
 use super::*;
 
@@ -14,9 +14,9 @@ pub(super) async fn written(disk: &FakeDisk) -> Vec<(u64, Range<u64>)> {
     let state = log.0.state.lock();
     let frame = |index| {
         let slot = state.contents.slot(index).expect("held");
-        let place = state.frames.get(slot.frame).expect("durable");
+        let location = state.frames.get(slot.frame).expect("durable");
         let bytes = u64::from(slot.at) + (format::ENTRY_HEADER_BYTES + 500) as u64;
-        (place.segment, place.offset..place.offset + bytes)
+        (location.segment, location.offset..location.offset + bytes)
     };
     (0..12).map(frame).collect()
 }
@@ -40,12 +40,12 @@ fn a_flipped_bit_before_the_last_frame_is_refused_with_its_place() {
                 flip(&disk, *segment, offset);
                 let error = refused(&disk);
                 assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-                let place = format!("{} at byte {}", segment::segment_path(*segment), bytes.start);
-                assert!(error.to_string().contains(&place), "{error} should name {place}");
+                let location = format!("{} at byte {}", segment::segment_path(*segment), bytes.start);
+                assert!(error.to_string().contains(&location), "{error} should name {location}");
                 flip(&disk, *segment, offset);
             }
         }
-        assert_eq!(everything(&open(&disk).expect("mended")), entries(1, 0..12, 500));
+        assert_eq!(everything(&open(&disk).expect("repaired")), entries(1, 0..12, 500));
     });
 }
 
@@ -62,7 +62,7 @@ fn a_flipped_bit_in_a_header_or_checkpoint_is_refused() {
                 flip(&disk, segment, offset);
             }
         }
-        open(&disk).expect("mended");
+        open(&disk).expect("repaired");
     });
 }
 
@@ -75,7 +75,7 @@ fn a_torn_last_frame_is_cut_and_leaves_no_remains() {
             let (segment, bytes) = frames.last().expect("frames");
             let offset = bytes.start + position * 13 % (bytes.end - bytes.start);
             flip(&disk, *segment, offset);
-            let log = open(&disk).expect("a torn end is no damage");
+            let log = open(&disk).expect("a torn end is not corruption");
             assert_eq!(everything(&log), entries(1, 0..11, 500));
             let file = disk.contents(&segment::segment_path(*segment)).expect("the segment");
             assert!(file[bytes.start as usize..].iter().all(|byte| *byte == 0));
@@ -125,10 +125,10 @@ fn a_copy_of_a_segment_inside_a_torn_value_is_no_frame() {
         let state = log.0.state.lock().contents.checkpoint();
         append(&log, vec![entry]).await.expect("append");
         let frame = log.0.state.lock().contents.slot(2).expect("the copy").frame;
-        let place = log.0.state.lock().frames.get(frame).expect("durable");
+        let location = log.0.state.lock().frames.get(frame).expect("durable");
         drop(log);
-        flip(&disk, place.segment, place.offset + 1);
-        let log = open(&disk).expect("a torn end is no damage");
+        flip(&disk, location.segment, location.offset + 1);
+        let log = open(&disk).expect("a torn end is not corruption");
         assert_eq!(log.last_id(), state.last);
     });
 }
@@ -140,8 +140,8 @@ fn entries_read_back_are_checked() {
         let frames = written(&disk).await;
         let log = open(&disk).expect("open");
         flip(&disk, frames[3].0, frames[3].1.end - 5);
-        assert_eq!(log.read(0..3, usize::MAX).expect("undamaged"), entries(1, 0..3, 500));
-        let error = log.read(0..9, usize::MAX).expect_err("damaged").to_string();
+        assert_eq!(log.read(0..3, usize::MAX).expect("intact"), entries(1, 0..3, 500));
+        let error = log.read(0..9, usize::MAX).expect_err("corrupt").to_string();
         assert!(error.contains(&segment::segment_path(frames[3].0)) && error.contains("1.3"), "{error}");
     });
 }
@@ -174,7 +174,7 @@ fn a_newer_format_is_refused_as_such() {
 }
 
 #[test]
-fn files_of_an_earlier_run_are_removed_or_reused() {
+fn files_of_an_earlier_boot_are_removed_or_reused() {
     simulate(async {
         let disk = FakeDisk::new();
         drop(open(&disk).expect("open"));
@@ -190,7 +190,7 @@ fn files_of_an_earlier_run_are_removed_or_reused() {
 }
 
 #[test]
-fn a_landmark_outlasts_the_log_s_own_changes_but_not_an_overwrite() {
+fn an_entry_offset_survives_truncation_but_not_an_overwrite() {
     simulate(async {
         let disk = FakeDisk::new();
         let log = open(&disk).expect("open");
@@ -219,7 +219,7 @@ fn a_log_contradicts_only_what_it_knows_to_be_wrong() {
         log.save_committed(Some(id(2, 5))).expect("saved");
         log.save_vote(vote(2)).await.expect("vote");
 
-        let found = FoundLog::read(&disk).expect("sound");
+        let found = FoundLog::read(&disk).expect("intact");
         // Entries after the committed one may still be replaced.
         for possible in [id(1, 2), id(2, 5), id(2, 7), id(3, 7), id(2, 100)] {
             assert!(!found.contradicts(possible), "{possible}");

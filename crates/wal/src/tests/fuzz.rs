@@ -1,4 +1,4 @@
-//! Recovery from arbitrary bytes. Recovery must never panic, and never accept damage silently.
+//! Recovery from arbitrary bytes. Recovery must never panic, and never accept corruption silently.
 
 use std::sync::OnceLock;
 
@@ -52,9 +52,9 @@ fn reseal(segment: &mut [u8], at: usize) {
     }
 }
 
-/// Damages one segment and opens the log. The first byte of `input` selects the segment, the second
-/// says whether damaged frames get a valid checksum, and the rest describes the damage.
-fn recover_damaged(input: &[u8]) {
+/// Corrupts one segment and opens the log. The first byte of `input` selects the segment, the second says whether
+/// corrupt frames get a valid checksum, and the rest describes the corruption.
+fn recover_corrupt(input: &[u8]) {
     let [which, sealed, script @ ..] = input else { return };
     let sample = sample();
     let mut segments = sample.segments.clone();
@@ -63,28 +63,28 @@ fn recover_damaged(input: &[u8]) {
     mutate(bytes, script);
     let frames = sample.frames.iter().filter(|(segment, _)| segment == number);
     if sealed % 2 == 1 {
-        let starts = frames.map(|(_, place)| place.start as usize);
+        let starts = frames.map(|(_, location)| location.start as usize);
         starts.chain([format::SEGMENT_HEADER_BYTES]).for_each(|at| reseal(bytes, at));
     }
-    let damaged = bytes.clone();
+    let corrupt = bytes.clone();
     simulate(async {
         let Ok(log) = open(&disk_with(&segments)) else { return };
         let Ok(found) = log.read(0..u64::MAX, usize::MAX) else { return };
         if sealed % 2 == 0 {
-            judge(sample, which, &damaged, &found);
+            check_prefix(sample, which, &corrupt, &found);
         }
     });
 }
 
-/// Checks that a damaged log that opens holds the first of the written entries, and all of them up
-/// to the last undamaged frame.
-fn judge(sample: &Sample, which: usize, damaged: &[u8], found: &[Entry]) {
+/// Checks that a corrupt log that opens holds the first of the written entries, and all of them up to the last
+/// intact frame.
+fn check_prefix(sample: &Sample, which: usize, corrupt: &[u8], found: &[Entry]) {
     assert!(found.len() <= sample.entries.len(), "entries nobody wrote: {found:?}");
     assert_eq!(found, &sample.entries[..found.len()], "entries changed");
     let (number, original) = &sample.segments[which];
-    let whole = |(segment, place): &(u64, Range<u64>)| {
-        let place = place.start as usize..place.end as usize;
-        segment != number || damaged.get(place.clone()) == original.get(place)
+    let whole = |(segment, location): &(u64, Range<u64>)| {
+        let location = location.start as usize..location.end as usize;
+        segment != number || corrupt.get(location.clone()) == original.get(location)
     };
     let kept = sample.frames.iter().rposition(whole).map_or(0, |last| last + 1);
     assert!(found.len() >= kept, "{} entries, though the frame of number {kept} is whole", found.len());
@@ -92,7 +92,7 @@ fn judge(sample: &Sample, which: usize, damaged: &[u8], found: &[Entry]) {
 
 #[test]
 fn recovery_of_damage_refuses_it_or_loses_only_a_torn_end() {
-    explore("recovery_of_damage", 64, recover_damaged);
+    explore("recovery_of_damage", 64, recover_corrupt);
 }
 
 #[test]

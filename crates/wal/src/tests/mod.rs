@@ -1,4 +1,4 @@
-//! Tests of the log's guarantees, on disks that lose power, ignore syncs, fill up or damage their data.
+//! Tests of the log's guarantees, on disks that lose power, ignore syncs, fill up or corrupt their data.
 
 mod crash;
 mod damage;
@@ -240,10 +240,10 @@ fn entries_that_do_not_follow_are_refused_and_change_nothing() {
         let log = open(&FakeDisk::new()).expect("open");
         append(&log, entries(2, 0..3, 8)).await.expect("append");
         for wrong in [entries(2, 4..5, 8), entries(2, 2..4, 8), entries(1, 3..4, 8)] {
-            let (sender, mut told) = oneshot::channel();
+            let (sender, mut failed) = oneshot::channel();
             let refused =
                 log.append(wrong, Box::new(move |result| sender.send(result.is_err()).expect("waited for")));
-            assert!(refused.is_err() && told.try_recv() == Ok(true));
+            assert!(refused.is_err() && failed.try_recv() == Ok(true));
         }
         log.purge(id(2, 1)).await.expect("purge");
         assert!(log.truncate_after(Some(id(2, 0))).await.is_err());

@@ -16,7 +16,7 @@ use bellwether_wal::Vote;
 
 use super::cluster::{Cluster, Engine, Voter};
 use super::tests::{ms, new_cluster, voter};
-use super::{Action, Answer, Appointment, Candidacy, Election, Grant, Policy, PreVote};
+use super::{Action, PreVoteDecision, LeaderTransfer, Candidacy, Election, Grant, Policy, PreVote};
 use crate::timing::tests::DEFAULTS;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -117,7 +117,7 @@ impl Model {
             }
             ["move", "to", name] => {
                 let leader = self.running().into_iter().find(|i| self.leads(*i)).expect("a leader");
-                self.hand_over(leader, id(named(name)), " as an operator asks", true);
+                self.transfer(leader, id(named(name)), " as an operator asks", true);
             }
             ["kill", name] => self.nodes[named(name)].process = None,
             ["power", "off", name] => {
@@ -189,14 +189,14 @@ impl Model {
         from != to && self.nodes[to].process.is_some() && !self.nodes[from].is_cut && !self.nodes[to].is_cut
     }
 
-    fn distance(&self, a: usize, b: usize) -> Duration {
+    fn min_rtt(&self, a: usize, b: usize) -> Duration {
         ms(self.nodes[a].place_ms.abs_diff(self.nodes[b].place_ms))
     }
 
     fn send_pings(&mut self, from: usize) {
-        let distances =
-            self.reached_by(from).into_iter().map(|to| (id(to), self.distance(from, to))).collect();
-        let (now, candidacy) = (self.now, Candidacy { priority: self.nodes[from].priority, distances });
+        let rtts =
+            self.reached_by(from).into_iter().map(|to| (id(to), self.min_rtt(from, to))).collect();
+        let (now, candidacy) = (self.now, Candidacy { priority: self.nodes[from].priority, rtts });
         for to in self.reached_by(from) {
             self.process(to).election.on_ping(now, id(from), Some(candidacy.clone()));
         }
@@ -233,8 +233,8 @@ impl Model {
             is_unreachable: i != me && !self.reaches(me, i),
             is_caught_up: is_caught_up(i),
             keeps_up: is_caught_up(i),
-            distance: Some(self.distance(me, i)),
-            round_trip: self.reaches(me, i).then(|| self.distance(me, i)),
+            min_rtt: Some(self.min_rtt(me, i)),
+            round_trip: self.reaches(me, i).then(|| self.min_rtt(me, i)),
             ..voter(id(i).0)
         });
         // Each leader begins with an entry of its own.
@@ -255,17 +255,17 @@ impl Model {
         for action in actions {
             match action {
                 Action::Campaign => self.ask_for_pre_votes(i),
-                Action::Transfer(to, why) => self.hand_over(i, to, &format!(", {why}"), false),
-                Action::Move(to, advantage) => self.hand_over(i, to, &format!(" {advantage}"), false),
+                Action::Transfer(to, why) => self.transfer(i, to, &format!(", {why}"), false),
+                Action::Move(to, advantage) => self.transfer(i, to, &format!(" {advantage}"), false),
                 Action::AnnounceTurn(_) | Action::CountLeader => {}
             }
         }
     }
 
-    fn hand_over(&mut self, from: usize, to: MemberId, why: &str, by_operator: bool) {
+    fn transfer(&mut self, from: usize, to: MemberId, why: &str, by_operator: bool) {
         self.note(&format!("{} hands over to {}{why}", name(from), name(index(to))));
-        let appointment = Appointment { term: self.nodes[from].vote.term, to, by_operator };
-        [from, index(to)].into_iter().for_each(|i| self.process(i).election.on_appointment(appointment));
+        let last_transfer = LeaderTransfer { term: self.nodes[from].vote.term, to, by_operator };
+        [from, index(to)].into_iter().for_each(|i| self.process(i).election.on_transfer(last_transfer));
         self.ask_for_votes(index(to), true);
     }
 
@@ -314,12 +314,12 @@ impl Model {
             let is_qualified = !is_leader && self.may_vote(voter, term, me);
             let request = PreVote { candidate: id(me), term, is_qualified, has_same_log: its_log == log };
             let answer = match self.process(voter).election.on_pre_vote(now, request, &cluster) {
-                Answer::Grant => "yes",
-                Answer::LeaderIsAlive => "no, I hear the leader",
-                Answer::MyTurnFirst => "no, my turn comes first",
-                Answer::NotQualified if is_leader => "no, I lead",
-                Answer::NotQualified if its_log > log => "no, my log is longer",
-                Answer::NotQualified => "no, I have voted in that term",
+                PreVoteDecision::Grant => "yes",
+                PreVoteDecision::LeaderIsAlive => "no, I hear the leader",
+                PreVoteDecision::MyTurnFirst => "no, my turn comes first",
+                PreVoteDecision::NotQualified if is_leader => "no, I lead",
+                PreVoteDecision::NotQualified if its_log > log => "no, my log is longer",
+                PreVoteDecision::NotQualified => "no, I have voted in that term",
             };
             self.say(voter, me, answer);
             let grant = Grant { voter: id(voter), term, asked: now, has_same_log: its_log == log };

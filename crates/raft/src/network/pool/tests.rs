@@ -7,11 +7,11 @@ use bellwether_base::env::net::{self, BoxStream, Listener};
 use super::*;
 
 /// The pool of a node without faults.
-pub fn pool() -> (PeerPool, PeerNews) {
+pub fn pool() -> (PeerPool, PeerEvents) {
     pool_on(Arc::new(bellwether_base::env::net::RealNet))
 }
 
-fn pool_on(net: Arc<dyn Net>) -> (PeerPool, PeerNews) {
+fn pool_on(net: Arc<dyn Net>) -> (PeerPool, PeerEvents) {
     let options = Options { timing: DEFAULTS, ..crate::testing::options() };
     let (events, election) = (Arc::new(Events::new(Arc::new(SystemClock))), SharedElection::new(&options));
     PeerPool::new(net, &options, Faults::default(), Addresses::default(), Arc::default(), events, election)
@@ -35,7 +35,7 @@ impl Net for SlowNet {
 #[tokio::test(start_paused = true)]
 async fn a_request_that_times_out_does_not_cancel_the_dial() {
     let net = Arc::new(SlowNet::default());
-    let (pool, _news) = pool_on(net.clone());
+    let (pool, _peer_events) = pool_on(net.clone());
     let peer = pool.peer(MemberId(2), &Member { url: "http://far:4000".to_owned(), ..Member::default() });
     let began = Instant::now();
     for _ in 0..3 {
@@ -48,31 +48,31 @@ async fn a_request_that_times_out_does_not_cancel_the_dial() {
 
 #[tokio::test]
 async fn a_peer_that_answers_after_silence_has_returned_once() {
-    let (pool, mut news) = pool();
+    let (pool, mut peer_events) = pool();
     let peer = pool.peer(MemberId(2), &Member::default());
     peer.note_answer();
-    assert!(news.returned.try_recv().is_err(), "it was never away");
+    assert!(peer_events.returned.try_recv().is_err(), "it was never away");
     peer.note_silence();
     peer.note_answer();
     peer.note_answer();
-    assert_eq!(news.returned.try_recv(), Ok(MemberId(2)));
-    assert!(news.returned.try_recv().is_err(), "reported twice");
+    assert_eq!(peer_events.returned.try_recv(), Ok(MemberId(2)));
+    assert!(peer_events.returned.try_recv().is_err(), "reported twice");
 }
 
 #[test]
 fn a_peer_that_denies_an_entry_acknowledged_in_this_term_has_lost_it() {
-    let (pool, _news) = pool();
+    let (pool, _peer_events) = pool();
     let peer = pool.peer(MemberId(2), &Member::default());
     peer.note_acknowledged(3, Some(LogId { term: 3, index: 9 }));
-    assert!(peer.has_forgotten(3, LogId { term: 3, index: 9 }));
-    assert!(!peer.has_forgotten(3, LogId { term: 3, index: 10 }));
+    assert!(peer.has_lost_entry(3, LogId { term: 3, index: 9 }));
+    assert!(!peer.has_lost_entry(3, LogId { term: 3, index: 10 }));
     // Another leader may have truncated the entry in between, so this does not prove a loss.
-    assert!(!peer.has_forgotten(4, LogId { term: 3, index: 9 }));
+    assert!(!peer.has_lost_entry(4, LogId { term: 3, index: 9 }));
 }
 
 #[test]
 fn a_log_without_its_acknowledged_entries_is_noticed_unless_a_later_leader_truncated_it() {
-    let (pool, _news) = pool();
+    let (pool, _peer_events) = pool();
     let peer = pool.peer(MemberId(2), &Member::default());
     let at = |index| Some(LogId { term: 3, index });
     assert_eq!(peer.acknowledged_beyond(3, None), None, "it never acknowledged anything");
