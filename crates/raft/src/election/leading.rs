@@ -19,9 +19,13 @@ use super::{Action, Advantage, Condition, Election, Fitness};
 pub(super) const TRANSFER_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_TRANSFER_BACKOFF: Duration = Duration::from_secs(60);
 
-/// A voter that needs the leadership handed back within this time has failed again. Its advantage must then last
-/// twice as long each time, up to the maximum, so that a node in a crash loop stays a follower.
+/// If this node moves leadership to the same voter again within this time, that voter has probably failed in between.
+/// Each such repetition doubles its *probation*, the time for which its advantage must last before the next move.
 const FLAPPING_WINDOW: Duration = Duration::from_secs(300);
+
+/// The limit of the probation. The backoff therefore stops moves only to a voter that keeps failing within this time,
+/// and one that stays up longer becomes leader again after each restart. Each node counts only its own moves, in
+/// memory, and the probation does not keep a voter from winning an election.
 const MAX_PROBATION: Duration = Duration::from_secs(20);
 
 /// The state of a leader during one term. It exists only if the cluster has other voters.
