@@ -52,6 +52,8 @@ impl FoundLog {
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
         let Listing { segments, marks, .. } = Listing::read(disk)?;
         let Some((&last, older)) = segments.split_last() else { return Ok(Self::default()) };
+
+        // No segment may be missing. A gap shows in the numbers, but a missing last segment only in the marker file.
         check_numbers(&segments)?;
         if let Some(newest) = marks.into_iter().find(|mark| *mark > last) {
             return Err(corrupt(&segment_path(newest), 0, "it is missing, and was the newest segment"));
@@ -59,9 +61,11 @@ impl FoundLog {
 
         let mut scanner = Scanner::default();
         for number in older {
-            scanner.segment(disk, *number, false)?;
+            scanner.scan_segment(disk, *number, false)?;
         }
-        let active = scanner.segment(disk, last, true)?;
+        let active = scanner.scan_segment(disk, last, true)?;
+
+        // The oldest segments may be gone only if all their entries were purged.
         if let Some((first, last)) = scanner.contents.missing() {
             let why = format!("entries {first} to {last}, which come before it, are gone");
             return Err(corrupt(&segment_path(segments[0]), 0, &why));
@@ -89,15 +93,17 @@ impl FoundLog {
             None => false,
             // Terms never go down along a log.
             Some(committed) if committed.index < id.index => id.term < committed.term,
+            // At or below the commit index, the entry that this log knows is the committed one.
             Some(_) => {
                 let purged = contents.purged().filter(|purged| purged.index == id.index);
-                let term = contents.slot(id.index).map(|slot| slot.term).or(purged.map(|purged| purged.term));
+                let held_term = contents.slot(id.index).map(|slot| slot.term);
+                let term = held_term.or(purged.map(|purged| purged.term));
                 term.is_some_and(|term| term != id.term)
             }
         }
     }
 
-    /// Cuts a torn end off, or makes the first segment if the log is missing.
+    /// Zeroes a torn tail, or creates the first segment if the log is missing.
     pub(super) fn recover(
         self,
         disk: &dyn Disk,
@@ -105,7 +111,8 @@ impl FoundLog {
         segment_bytes: u64,
     ) -> io::Result<Recovered> {
         *spare.lock() = segment::adopt_spare(disk, &Listing::read(disk)?, segment_bytes)?;
-        let Some(active) = self.active else { return begin(disk, spare, segment_bytes) };
+        let Some(active) = self.active else { return create_first_segment(disk, spare, segment_bytes) };
+
         let Scanner { contents, frames, segments, torn_bytes, .. } = self.scanner;
         if torn_bytes > 0 {
             tracing::warn!(
@@ -126,12 +133,14 @@ impl FoundLog {
     }
 }
 
-/// Makes the first segment of an empty directory.
-fn begin(disk: &dyn Disk, spare: &SpareSlot, segment_bytes: u64) -> io::Result<Recovered> {
+/// Creates the log in an empty directory.
+fn create_first_segment(disk: &dyn Disk, spare: &SpareSlot, segment_bytes: u64) -> io::Result<Recovered> {
     let beginning = SegmentStart { number: 1, checkpoint: &Checkpoint::default(), previous_crc: 0 };
     let active = segment::begin(disk, spare, &beginning, segment_bytes, 0)?;
+
     // The log's directory is new too, so its entry in the parent must be synced.
     disk.sync_dir("")?;
+
     let segment = Segment { file: active.file.clone(), bytes: active.bytes, max_index: None };
     Ok(Recovered {
         contents: Contents::default(),
@@ -141,6 +150,7 @@ fn begin(disk: &dyn Disk, spare: &SpareSlot, segment_bytes: u64) -> io::Result<R
     })
 }
 
+/// Fails if the ascending segment numbers have a gap.
 fn check_numbers(numbers: &[u64]) -> io::Result<()> {
     for pair in numbers.windows(2) {
         if pair[1] != pair[0] + 1 {
@@ -151,7 +161,7 @@ fn check_numbers(numbers: &[u64]) -> io::Result<()> {
     Ok(())
 }
 
-/// Consecutive segments, as far as they were read.
+/// Scans consecutive segments, and accumulates the state of the log from their records.
 #[derive(Default)]
 pub(super) struct Scanner {
     pub contents: Contents,
@@ -172,42 +182,49 @@ impl Scanner {
         Self { keeps_purged: true, ..Self::default() }
     }
 
-    /// After an error, the frames before the corruption are still there.
-    pub fn segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<ActiveSegment> {
+    /// Scans one segment, and returns it ready for appends. Only the last segment may have a torn tail. After an
+    /// error, the scanner still holds the frames before the corruption, which `salvage` relies on.
+    pub fn scan_segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<ActiveSegment> {
         let path = segment_path(number);
         let file = disk.open(&path, false)?;
         let mut window = Window::new(file.clone(), std::mem::take(&mut self.buffer))?;
         let bytes = window.length as u64;
         let epoch = check_header(&path, number, window.bytes_from(0, SEGMENT_HEADER_BYTES)?)?;
+
+        // The segment is registered first, so that its intact frames stay readable if a later one is corrupt.
         self.segments.insert(number, Segment { file: file.clone(), bytes, max_index: None });
         let frames_before = self.frames.end();
-        let tail = self.frames(number, epoch, &mut window)?;
+        let tail = self.replay_frames(number, epoch, &mut window)?;
+        debug_assert!(tail.is_multiple_of(FRAME_ALIGN), "the header and all frames are padded to the alignment");
+
         self.torn_bytes = check_rest(&path, &mut window, epoch, tail, is_last)?;
         self.buffer = window.bytes;
-        let mut begun = vec![0; tail % BLOCK_BYTES];
-        file.read_at((tail - begun.len()) as u64, &mut begun)?;
-        let mut block = Blocks::default();
-        block.extend(&begun);
+
+        let block = read_partial_block(&*file, tail)?;
         let previous_crc = self.previous_crc.unwrap_or_default();
         let frames = self.frames.end() - frames_before;
         Ok(ActiveSegment { number, epoch, file, bytes, tail: tail as u64, block, previous_crc, frames })
     }
 
     /// Replays the frames of a segment. Returns the offset after the last good frame.
-    fn frames(&mut self, number: u64, epoch: u64, window: &mut Window) -> io::Result<usize> {
+    fn replay_frames(&mut self, number: u64, epoch: u64, window: &mut Window) -> io::Result<usize> {
         let path = segment_path(number);
         let mut at = SEGMENT_HEADER_BYTES;
         while let Some(frame) = window.frame(at, epoch)? {
+            // Each frame stores the CRC of its predecessor, even across segments, which exposes a frame or a segment
+            // that is valid in itself but belongs to another history.
             if self.previous_crc.is_some_and(|crc| crc != frame.previous_crc) {
                 return Err(corrupt(&path, at as u64, "this frame does not follow the one before it"));
             }
-            self.replay(number, at, &frame).map_err(|error| match error.kind() {
+
+            self.replay_frame(number, at, &frame).map_err(|error| match error.kind() {
                 io::ErrorKind::Unsupported => newer(&path, &format!("at byte {at}, {error}")),
                 _ => corrupt(&path, at as u64, &error.to_string()),
             })?;
             self.previous_crc = Some(frame.crc);
             at += frame.padded_len();
         }
+
         if at == SEGMENT_HEADER_BYTES {
             // The first frame was durable before the file got its name, so a crash cannot have torn it.
             return Err(corrupt(&path, at as u64, "its first frame is bad"));
@@ -215,16 +232,20 @@ impl Scanner {
         Ok(at)
     }
 
-    fn replay(&mut self, number: u64, offset: usize, frame: &Frame<'_>) -> io::Result<()> {
+    /// Applies the records of one frame, and registers its location.
+    fn replay_frame(&mut self, number: u64, offset: usize, frame: &Frame<'_>) -> io::Result<()> {
         let frame_number = self.frames.end();
-        let is_start = self.previous_crc.is_none();
+        let is_first_frame = self.previous_crc.is_none();
         let mut max_index = None;
+
         format::read_records(frame.bytes, |record| match record {
-            Record::Checkpoint(checkpoint) if is_start => {
+            // The oldest checkpoint stands in for the removed segments. Later ones are only checked.
+            Record::Checkpoint(checkpoint) if is_first_frame => {
                 self.contents = Contents::from_checkpoint(&checkpoint);
                 Ok(())
             }
-            // A purge of entry 0, or of an entry that the log lacks, stands for data that came as a database.
+            // A salvage skips ordinary purges, to keep their entries readable. But a purge of entry 0, or of an entry
+            // that the log lacks, stands for data that arrived as a whole database, so it is still applied.
             Record::Purge(upto)
                 if self.keeps_purged
                     && upto.index > 0
@@ -239,12 +260,24 @@ impl Scanner {
                 self.contents.replay(record, frame_number)
             }
         })?;
+
         self.frames.push(FrameLocation { segment: number, offset: offset as u64 });
         if let Some(segment) = self.segments.get_mut(&number) {
             segment.max_index = segment.max_index.max(max_index);
         }
         Ok(())
     }
+}
+
+/// Reads the bytes from the start of the tail's block up to the tail. Appends write whole blocks, so the next one
+/// must repeat these bytes.
+fn read_partial_block(file: &dyn File, tail: usize) -> io::Result<Blocks> {
+    let mut bytes = vec![0; tail % BLOCK_BYTES];
+    file.read_at((tail - bytes.len()) as u64, &mut bytes)?;
+
+    let mut block = Blocks::default();
+    block.extend(&bytes);
+    Ok(block)
 }
 
 /// The part of a segment that is in memory. It only moves forward.
@@ -266,11 +299,15 @@ impl Window {
 
     /// The bytes from `at` on: at least `wanted` of them, unless the file ends before.
     fn bytes_from(&mut self, at: usize, wanted: usize) -> io::Result<&[u8]> {
+        debug_assert!(at >= self.start, "the window only moves forward");
+
         let left = self.length.saturating_sub(at);
         if at + wanted.min(left) > self.start + self.bytes.len() {
+            // Slide the window to `at`, keeping the bytes from there on that are already in memory.
             let passed = (at - self.start).min(self.bytes.len());
             self.bytes.drain(..passed);
             self.start = at;
+
             let held = self.bytes.len();
             self.bytes.resize(wanted.max(WINDOW_BYTES).min(left), 0);
             self.file.read_at((at + held) as u64, &mut self.bytes[held..])?;
@@ -298,6 +335,7 @@ impl Window {
     }
 }
 
+/// Validates the header of segment `number`, and returns its epoch.
 fn check_header(path: &str, number: u64, bytes: &[u8]) -> io::Result<u64> {
     match format::read_segment_header(bytes) {
         Ok(header) if header.number == number => Ok(header.epoch),
@@ -315,16 +353,24 @@ fn check_header(path: &str, number: u64, bytes: &[u8]) -> io::Result<u64> {
 fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last: bool) -> io::Result<usize> {
     let file = window.file.clone();
     let Some(end) = last_written(&*file, tail, window.length)? else { return Ok(0) };
+
+    // A segment is complete before the next one begins, so only the last one can have a torn frame.
     if !is_last {
         return Err(corrupt(path, tail as u64, "a bad frame, and the log goes on in the next segment"));
     }
+
+    // This is evaluated before the search below, because the window cannot move back to the tail.
     let is_cut_off = window.is_cut_off(tail, epoch)?;
+
+    // A later intact frame proves that the bad one had been synced. The length field of the bad frame cannot be
+    // trusted, so every aligned offset is tried.
     for at in (tail..=end).step_by(FRAME_ALIGN).skip(1) {
         if window.frame(at, epoch)?.is_some() {
             let why = format!("a bad frame, and a good one after it at byte {at}");
             return Err(corrupt(path, tail as u64, &why));
         }
     }
+
     if is_cut_off {
         return Err(corrupt(path, tail as u64, "the file ends inside a frame: it has been cut short"));
     }
@@ -334,18 +380,26 @@ fn check_rest(path: &str, window: &mut Window, epoch: u64, tail: usize, is_last:
 /// The offset of the last byte from `tail` on that is not zero. Most segments end in megabytes of zeros. The
 /// search goes block by block, because compilers turn such a loop into one that checks many bytes at a time.
 fn last_written(file: &dyn File, tail: usize, length: usize) -> io::Result<Option<usize>> {
-    let is_written = |block: &&[u8]| block.iter().fold(0, |all, byte| all | byte) != 0;
-    let (mut last, mut at) = (None, tail);
+    let mut last = None;
+    let mut at = tail;
     let mut part = vec![0; WINDOW_BYTES.min(length.saturating_sub(tail))];
     while at < length {
         part.truncate(length - at);
         file.read_at(at as u64, &mut part)?;
-        let zeros = part.rchunks(BLOCK_BYTES).take_while(|block| !is_written(block)).map(<[u8]>::len);
+
+        let zeros = part.rchunks(BLOCK_BYTES).take_while(|block| is_all_zeros(block)).map(<[u8]>::len);
         let end = part.len() - zeros.sum::<usize>();
-        last = part[..end].iter().rposition(|byte| *byte != 0).map(|position| at + position).or(last);
+        if let Some(position) = part[..end].iter().rposition(|byte| *byte != 0) {
+            last = Some(at + position);
+        }
         at += part.len();
     }
     Ok(last)
+}
+
+/// Folds all bytes instead of stopping at the first nonzero one, so that the compiler can vectorize the loop.
+fn is_all_zeros(block: &[u8]) -> bool {
+    block.iter().fold(0, |all, byte| all | byte) == 0
 }
 
 pub(super) fn corrupt(path: &str, offset: u64, why: &str) -> io::Error {

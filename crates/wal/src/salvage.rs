@@ -31,9 +31,13 @@ impl Stretch {
 /// The ranges that have entries, oldest first.
 pub fn stretches(disk: &dyn Disk) -> io::Result<Vec<Stretch>> {
     let numbers = Listing::read(disk)?.segments;
-    let (mut stretches, mut scanner) = (Vec::new(), Scanner::with_purged_entries());
+    let mut stretches = Vec::new();
+    let mut scanner = Scanner::with_purged_entries();
+
     for (position, number) in numbers.iter().enumerate() {
-        let is_whole = scanner.segment(disk, *number, false).is_ok();
+        let is_whole = scanner.scan_segment(disk, *number, false).is_ok();
+
+        // A range ends at corruption, at a missing segment, and after the last segment.
         if !is_whole || numbers.get(position + 1) != Some(&(number + 1)) {
             let Scanner { contents, frames, segments, .. } =
                 std::mem::replace(&mut scanner, Scanner::with_purged_entries());
