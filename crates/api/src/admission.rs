@@ -1,8 +1,8 @@
 //! Limits how many client requests run at once.
 //!
-//! The node refuses further requests immediately. A refusal costs little, and a queued request would get its
-//! answer too late. Streams, downloads, and calls that only wait have their own limit ([`LongCalls`]).
-//! Otherwise they would use up the limit of the requests that do work.
+//! The node refuses further requests immediately, because a refusal is cheap and a queued request would get its
+//! response too late. Streams, downloads, and calls that only wait have their own limit ([`LongCalls`]). Otherwise they
+//! would use up the limit of the requests that do work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
 use bellwether_node::Node;
 
-/// As many requests as the limit allows are finished within about this time.
+/// A full set of in-flight requests completes in about this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Limit of streams, downloads and waiting calls on one member. Each of them takes a few kilobytes of memory.
 pub const MAX_LONG_CALLS: usize = 16 * 1024;
 
-/// The metric `requests_inflight` is also the counter.
+/// The in-flight request limit. The gauge `requests_inflight` doubles as its counter.
 pub struct Admission {
     max: usize,
     metrics: Arc<Metrics>,
 }
 
-/// A place within the limit. Dropping the permit frees the place.
+/// A slot within the limit. Dropping the permit frees the slot.
 pub struct Permit<'a> {
     admission: &'a Admission,
     _share: Option<Held>,
@@ -38,14 +38,14 @@ impl Admission {
         Self { max, metrics }
     }
 
-    /// The limit that a node's settings ask for.
+    /// Creates the limit from a node's settings.
     pub fn of(node: &Node) -> Self {
         Self::new(node.config().max_inflight_requests, node.metrics().clone())
     }
 
     pub fn enter(&self) -> Result<Permit<'_>> {
         let others = self.metrics.requests_inflight.inc() as usize;
-        // The permit exists before the check, so that a refused request frees its place, too.
+        // The permit is created before the check, so that a refused request also frees its slot.
         let permit = Permit { admission: self, _share: None };
         if others < self.max {
             return Ok(permit);
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_free_again_when_its_request_ends() {
+    fn a_slot_is_free_again_when_its_request_ends() {
         let admission = Admission::new(2, Arc::default());
         let first = admission.enter();
         let _second = admission.enter();

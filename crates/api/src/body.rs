@@ -17,7 +17,7 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static> 
 #[derive(Clone, Copy)]
 pub struct FromSocket;
 
-/// Marks a reply whose body is a [`ReplyBody::Transfer`], on its way through a router, which knows only one kind.
+/// Marks a reply whose body is a [`ReplyBody::Transfer`] while it passes through a router, which has one body type.
 #[derive(Clone, Copy)]
 pub struct IsTransfer;
 
@@ -26,11 +26,11 @@ pub struct IsTransfer;
 #[derive(Clone, Copy)]
 pub struct ByDesign;
 
-/// The body of an application's answer.
+/// The body of an application's response.
 pub enum ReplyBody {
-    /// One message, followed by trailers: the reply to a unary call, which needs no memory on the heap.
+    /// One message, followed by trailers: the reply to a unary call, which needs no heap allocation.
     Message { message: Option<Bytes>, trailers: Option<HeaderMap> },
-    /// A long reply that is sent while it is made. It may take as long as the client reads it.
+    /// A long reply that is streamed while it is produced. It has no deadline as long as the client keeps reading.
     Transfer(Body),
     /// Any other body.
     Body(Body),

@@ -23,7 +23,7 @@ const BEARER: &[u8] = b"Bearer ";
 
 /// The credentials after the name of their scheme, which may be in any case (RFC 9110, section 11.1). `None`
 /// means another scheme.
-fn after<'a>(scheme: &[u8], sent: &'a [u8]) -> Option<&'a [u8]> {
+fn strip_scheme<'a>(scheme: &[u8], sent: &'a [u8]) -> Option<&'a [u8]> {
     let (name, rest) = sent.split_at_checked(scheme.len())?;
     name.eq_ignore_ascii_case(scheme).then_some(rest)
 }
@@ -43,18 +43,18 @@ impl<'a> Head<'a> {
 
     /// The token of the request, if it has one.
     pub fn token(self) -> Option<&'a str> {
-        let sent = self.credentials().filter(|sent| after(BASIC, sent).is_none())?;
+        let sent = self.credentials().filter(|sent| strip_scheme(BASIC, sent).is_none())?;
         str::from_utf8(sent).ok()
     }
 
     /// A token, or [`BASIC`] followed by an encoded name and password.
     fn credentials(self) -> Option<&'a [u8]> {
         let sent = self.headers.get(TOKEN).or_else(|| self.headers.get(header::AUTHORIZATION))?.as_bytes();
-        Some(after(BEARER, sent).unwrap_or(sent))
+        Some(strip_scheme(BEARER, sent).unwrap_or(sent))
     }
 }
 
-/// A head that outlives its request.
+/// An owned copy of a [`Head`], which can outlive its request.
 pub struct KeptHead {
     pub headers: HeaderMap,
     pub extensions: Extensions,
@@ -72,9 +72,9 @@ impl KeptHead {
     }
 }
 
-/// The session of the user who sent the request, if the user may make requests that need this right. A
-/// request that needs no right is answered even if its login has expired, because clients log in by such a
-/// request. The audit log names a denied request by its `method` and `path`.
+/// Authenticates a request, checks that its user has the required access level, and returns the user's session. A
+/// request that needs no login is served even if its token has expired, because clients log in with such a request. The
+/// audit log names a denied request by its `method` and `path`.
 pub async fn identify(
     session: &Session,
     head: Head<'_>,
@@ -91,13 +91,13 @@ pub async fn identify(
     };
     let session = match head.credentials().and_then(|sent| session.identified_before(sent)) {
         Some(known) => known,
-        // On the heap, because otherwise each request would carry the state of a login.
+        // Boxed, because otherwise the future of every request would carry the state of a login.
         None => match Box::pin(caller(&session, head)).await {
             Err(_) if right == Right::None => session,
             caller => caller.inspect_err(|error| note_denial(&session, error))?,
         },
     };
-    // The session judges which keys a user may read or write.
+    // The session checks which keys a user may read or write.
     if matches!(right, Right::Root | Right::Member) && session.require_root().is_err() {
         // This member may not have the newest users and permissions yet.
         let newest = ReadOptions::newest(false, session.config().request_timeout);
@@ -114,7 +114,7 @@ async fn caller(session: &Session, head: Head<'_>) -> Result<Session> {
         let caller = certified.map_or_else(|| session.clone(), |name| session.certified(name.clone()));
         return caller.require_login().map(|()| caller);
     };
-    if let Some(encoded) = after(BASIC, sent) {
+    if let Some(encoded) = strip_scheme(BASIC, sent) {
         let decoded = BASE64_STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let decoded = decoded.ok_or(Unauthorized::AuthenticationFailed)?;
         let (name, password) = decoded.split_once(':').ok_or(Unauthorized::AuthenticationFailed)?;
@@ -143,7 +143,7 @@ mod tests {
             let head = Head { headers: &headers, remote: None };
             assert_eq!(head.credentials(), Some(credentials.as_bytes()), "{sent}");
         }
-        assert_eq!(after(BASIC, b"basic abc"), Some(&b"abc"[..]));
-        assert_eq!(after(BASIC, b"abc"), None);
+        assert_eq!(strip_scheme(BASIC, b"basic abc"), Some(&b"abc"[..]));
+        assert_eq!(strip_scheme(BASIC, b"abc"), None);
     }
 }

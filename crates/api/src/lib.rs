@@ -1,11 +1,11 @@
 //! The parts that both client protocols share.
 //!
 //! Plain HTTP and etcd's gRPC arrive on the same port and reach the same node, so they must obey the same limits and
-//! know the same users. For example, 1,000 requests over HTTP leave 1,000 fewer places for calls over gRPC. Both
+//! know the same users. For example, 1,000 requests over HTTP leave 1,000 fewer slots for calls over gRPC. Both
 //! protocols therefore take the same steps before their handler runs:
 //!
 //! 1. Look up the request's [`terms`] in the protocol's table.
-//! 2. Take a place from [`admission`], or refuse at once. Long work also queues in [`long_reads`].
+//! 2. Take a slot from [`admission`], or refuse at once. Long work also queues in [`long_reads`].
 //! 3. Find the user in the [`credentials`], which gives the session for the handler.
 //!
 //! [`limits`] lists all limits in the order in which a write meets them. This crate decides nothing about data: the
@@ -30,9 +30,8 @@ pub fn unbuffered(headers: &mut HeaderMap) {
     headers.insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
 }
 
-/// Keeps a header's value out of the compression, because it seldom comes again. Otherwise h2 keeps the last
-/// fifty or so, looks through all of them for the next reply, and has no room for the headers that do come
-/// again.
+/// Marks a header value that rarely repeats as "never indexed" in HPACK. Otherwise h2 keeps the last fifty or so values
+/// in its dynamic table, searches all of them for the next reply, and has no room for the headers that do repeat.
 pub fn passing(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value

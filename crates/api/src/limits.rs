@@ -30,9 +30,9 @@ pub const MAX_VALUE_BYTES: usize = 1 << 20;
 pub const MAX_BODY_BYTES: usize = MAX_VALUE_BYTES + MAX_VALUE_BYTES / 2;
 /// Limit of the comparisons in a transaction, and of the operations in a branch.
 pub const MAX_TXN_OPS: usize = 128;
-/// Seconds that a lease lives at least. etcd derives the same minimum from its default election timeout.
+/// The minimum TTL of a lease, in seconds. etcd derives the same minimum from its default election timeout.
 pub const MIN_TTL_S: i64 = 2;
-/// Seconds that a lease may live at most, as in etcd: nearly three centuries.
+/// The maximum TTL of a lease, in seconds, as in etcd: nearly three centuries.
 pub const MAX_TTL_S: i64 = 9_000_000_000;
 
 /// The default for servers without a configuration. A node takes `MAX_CONNECTIONS` from its settings.
@@ -49,11 +49,11 @@ pub const PROBE_CONNECTIONS: usize = 64;
 pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a whole request head, from its first byte.
 pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two requests on one connection. It is longer than the 60 s after which proxies commonly
-/// close their idle connections, so that the proxy closes first and never sends into a closing connection.
+/// The idle time between two requests on one connection. It is longer than the 60 s after which proxies commonly close
+/// their idle connections, so that the proxy closes first and never sends into a closing connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// The pause between two requests beyond the limit of connections. It is enough for busy clients, while idle
-/// clients make room for others.
+/// The idle timeout while the connection limit is reached. It is enough for busy clients, while idle clients make room
+/// for others.
 pub const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
 /// The time from a request's head to the last byte of its reply. It exceeds the longest wait that a client
 /// may ask for plus the time for a body, so only a client that does not read its reply reaches it. Transfers
@@ -91,7 +91,7 @@ pub const H2_MAX_STREAMS: u32 = 10_000;
 pub const H2_REFUSED_STREAMS: u32 = 1_000;
 /// An idle HTTP/2 connection gets a ping this often ...
 pub const H2_PING_INTERVAL: Duration = Duration::from_secs(10);
-/// ... and is closed if the answer takes longer than this.
+/// ... and is closed if the acknowledgement takes longer than this.
 pub const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limits of one server. The defaults are the constants above.
@@ -113,7 +113,7 @@ pub struct Limits {
     pub ping_interval: Duration,
     pub ping_timeout: Duration,
     /// The time for which HTTP/2 remembers a stream that the server has reset. `None` leaves it to h2.
-    pub reset_memory: Option<Duration>,
+    pub reset_stream_duration: Option<Duration>,
 }
 
 impl Default for Limits {
@@ -133,7 +133,7 @@ impl Default for Limits {
             drain_timeout: DRAIN_TIMEOUT,
             ping_interval: H2_PING_INTERVAL,
             ping_timeout: H2_PING_TIMEOUT,
-            reset_memory: None,
+            reset_stream_duration: None,
         }
     }
 }
@@ -150,9 +150,8 @@ impl Limits {
         Self { max_connections: PROBE_CONNECTIONS, reserved_connections: 0, ..Self::default() }
     }
 
-    /// The time between two checks of a connection's deadlines. A cut is late by at most this time, and an
-    /// idle connection wakes up once in this time. The shorter idle time of a full server is not checked more
-    /// often.
+    /// The interval at which a connection's deadlines are checked. A timeout fires at most this late, and an idle
+    /// connection wakes up once per interval. The shorter idle timeout of a full server is not checked more often.
     pub fn check_interval(&self) -> Duration {
         let shortest = self.first_byte_timeout.min(self.header_read_timeout);
         shortest.min(self.idle_timeout).min(self.request_life).min(self.unread_timeout) / 2

@@ -1,5 +1,5 @@
-//! The terms on which a request is served: the permission that it needs, how long it may last, and the limit that
-//! counts it. Each protocol has a table that gives every request its terms.
+//! The policy of a request: the access level that it needs, how long it may last, and the limit that counts it. Each
+//! protocol has a table that assigns a policy to every request.
 
 use bellwether_base::metrics::CallLabels;
 
@@ -8,12 +8,12 @@ use bellwether_base::metrics::CallLabels;
 pub enum Right {
     /// No login.
     None,
-    /// A login. The node's session judges which keys a user may read or write.
+    /// A login. The node's session checks which keys a user may read or write.
     Read,
     Write,
     /// The role root, which the operators of the cluster have.
     Root,
-    /// A login to read, and the role root to change something. The session judges each request.
+    /// A login to read, and the role root to change something. The session checks each request.
     RootToChange,
     /// A connection from another member of the cluster.
     Member,
@@ -41,7 +41,7 @@ pub enum Life {
     Client,
 }
 
-/// The conditions under which a request is served.
+/// The rules that apply to a request before and while its handler runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
     pub right: Right,

@@ -1,10 +1,10 @@
-//! Everything that a node or a command advises an operator to do with a data directory.
+//! All advice that a node or a command gives an operator about a data directory.
 //!
-//! A directory that looks useless may be the last copy of the data, and advice is followed in a hurry. So all of it
-//! is here, where one test reads it: no advice destroys a directory, and one that takes a directory out of service
-//! says where else the data is. Messages elsewhere state the cause, and end with one of these texts.
+//! A directory that looks useless may be the last copy of the data, and operators follow advice in a hurry. So all
+//! advice is kept here, where one test checks it: none destroys a directory, and advice that takes a directory out of
+//! service says where else the data is. Messages elsewhere state the cause, and end with one of these strings.
 
-/// Defines the texts, and lists them for the test.
+/// Defines the constants, and lists them for the test.
 macro_rules! advice {
     ($($(#[$about:meta])+ $name:ident = $text:literal;)+) => {
         $($(#[$about])+ pub const $name: &str = $text;)+
@@ -24,11 +24,11 @@ advice! {
     SALVAGE = "This node is the only voter of its cluster, so keep DATA_DIR as it is. Put the right files back, or \
         make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
 
-    /// For a node whose table is damaged, and that knows other members.
-    START_A_SOUND_MEMBER = "The repair needs a running member that has a sound table and this version: start or \
+    /// For a node whose database is corrupt, and that knows other members.
+    START_A_SOUND_MEMBER = "The repair needs a running member that has an intact database and this version: start or \
         upgrade one, and then start this node again";
 
-    /// For a node that has repaired its table.
+    /// For a node that has repaired its database.
     AFTER_REPAIR = "Check that machine's disk and memory. The node no longer needs state.redb.damaged, so you can \
         move that one file elsewhere";
 
@@ -44,7 +44,7 @@ advice! {
     /// For a node that refuses clients because the nodes have different histories.
     CHOOSE_A_HISTORY = "`bellwether doctor` shows the command for each choice, none of which loses any files";
 
-    /// For a node of the history that is given up, if the operator cannot log in to it.
+    /// For a node whose history is being discarded, if the operator cannot log in to it.
     WITHOUT_ITS_PASSWORD = "If you lack that password, stop the node, move its DATA_DIR aside, and start it again. \
         Keep what you move: no other node may have its writes";
 
@@ -59,12 +59,12 @@ advice! {
         subdirectory with `bellwether snapshot save FILE --data-dir SUBDIRECTORY`, and restore it. To begin without \
         data instead, move the subdirectory out of DATA_DIR";
 
-    /// For a node whose files were taken away while it ran.
+    /// For a node whose files were deleted or moved while it ran.
     DIRECTORY_DISPLACED = "If DATA_DIR was moved or unmounted, put it back before you start this node again. \
         Otherwise a member of a cluster rejoins and receives the data from the other nodes, but a single node has \
         lost its data: restore a backup with `bellwether snapshot restore`";
 
-    /// For a disk without room.
+    /// For a full disk.
     FREE_SPACE = "Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all \
         acknowledged writes";
 

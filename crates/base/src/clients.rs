@@ -68,7 +68,7 @@ pub struct Usage {
     pub traffic: Traffic,
 }
 
-/// Some units of a resource, until this is dropped.
+/// Holds some units of a resource, and releases them when it is dropped.
 #[derive(Debug)]
 pub struct Held(Arc<Usage>, Resource, usize);
 
@@ -77,7 +77,7 @@ impl Usage {
         Arc::new(Self { held: Counts::default(), used: used.clone(), traffic: Traffic::default() })
     }
 
-    /// `limit` is that of all clients together.
+    /// Takes one unit of a resource. `limit` applies to all clients together.
     pub fn take(self: Arc<Self>, resource: Resource, limit: usize) -> Result<Held, Exhausted> {
         self.take_many(resource, 1, limit)
     }
@@ -100,7 +100,7 @@ impl Usage {
         (Held(self, resource, units), held, used)
     }
 
-    /// The answer that [`Usage::take`] would give.
+    /// The result that [`Usage::take`] would return, without taking anything.
     pub fn has_room(&self, resource: Resource, limit: usize) -> Result<(), Exhausted> {
         check(self.held(resource), self.used.of(resource).load(Ordering::Relaxed), limit)
     }
@@ -132,7 +132,7 @@ pub struct Snapshot {
 struct Account {
     usage: Arc<Usage>,
     /// The bytes received and sent up to each of the last ticks. The oldest comes first, and there is at least one.
-    marks: VecDeque<[u64; 2]>,
+    samples: VecDeque<[u64; 2]>,
 }
 
 impl Account {
@@ -171,7 +171,7 @@ impl Clients {
             accounts.by_address.retain(|_, account| account.is_in_use());
             accounts.prune_at = 2 * accounts.by_address.len();
         }
-        let new = || Account { usage: Usage::new(&self.used), marks: [[0, 0]].into() };
+        let new = || Account { usage: Usage::new(&self.used), samples: [[0, 0]].into() };
         accounts.by_address.entry(address).or_insert_with(new).usage.clone()
     }
 
@@ -185,17 +185,17 @@ impl Clients {
         self.used.of(resource).load(Ordering::Relaxed)
     }
 
-    /// Ends a second of the traffic, and forgets the clients that have been gone for all the recent ones.
+    /// Advances the traffic window by one second, and forgets the clients that were absent for the whole window.
     pub fn tick(&self) {
         let mut accounts = self.accounts.write();
         accounts.ticks = (accounts.ticks + 1).min(TRAFFIC_TICKS);
         accounts.by_address.retain(|_, account| {
             let bytes = account.bytes();
-            if account.marks.len() > TRAFFIC_TICKS {
-                account.marks.pop_front();
+            if account.samples.len() > TRAFFIC_TICKS {
+                account.samples.pop_front();
             }
-            account.marks.push_back(bytes);
-            account.is_in_use() || account.marks[0] != bytes
+            account.samples.push_back(bytes);
+            account.is_in_use() || account.samples[0] != bytes
         });
     }
 
@@ -203,7 +203,7 @@ impl Clients {
         let accounts = self.accounts.read();
         let seconds = accounts.ticks.max(1) as f64;
         let snapshots = accounts.by_address.iter().map(|(address, account)| {
-            let ([received, sent], [received_before, sent_before]) = (account.bytes(), account.marks[0]);
+            let ([received, sent], [received_before, sent_before]) = (account.bytes(), account.samples[0]);
             Snapshot {
                 address: *address,
                 connections: account.usage.held(Resource::Connections),

@@ -1,9 +1,9 @@
-//! Spans of time as people type them, such as `90s` or `1h 30m`. Settings, commands, HTTP and etcd's flags all use
-//! this parser.
+//! Durations as people type them, such as `90s` or `1h 30m`. Settings, commands, HTTP and etcd's flags all use this
+//! parser.
 
 use std::time::Duration;
 
-/// Returns `None` for any other text, and for a span that is too long for a [`Duration`].
+/// Returns `None` if the string is not a duration, or if it overflows a [`Duration`].
 #[expect(clippy::disallowed_methods, reason = "this is the guard around it")]
 pub fn parse(text: &str) -> Option<Duration> {
     let text = from_go(text);

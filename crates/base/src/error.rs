@@ -89,7 +89,7 @@ pub enum Refusal {
     #[error("a lease with this id already exists")]
     LeaseExists,
     /// An operator has raised an alarm that forbids the command.
-    #[error("{}", alarm_says(*.0))]
+    #[error("{}", alarm_message(*.0))]
     Alarm(AlarmKind),
     /// The user lacks the permission, or the requested change of users and roles is not possible.
     #[error("{}", why_unauthorized(*.0))]
@@ -100,7 +100,7 @@ pub enum Refusal {
     IntegerOverflow,
     #[error("the idempotency key belongs to another request: use a new key for each request")]
     IdempotencyKeyReused,
-    /// The request is a repetition. The first one was answered, and took effect if it could.
+    /// The request is a duplicate. The first one was processed, but its response was too long to be stored.
     #[error(
         "the request was already carried out, up to revision {revision}, but its answer was too long to be kept: read the keys"
     )]
@@ -110,7 +110,7 @@ pub enum Refusal {
     Invalid(Cow<'static, str>),
 }
 
-fn alarm_says(kind: AlarmKind) -> &'static str {
+fn alarm_message(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::NoSpace => {
             "the alarm NOSPACE is active: only reads and deletes are allowed; `bellwether alarm disarm` clears it"
@@ -157,8 +157,8 @@ impl Error {
         matches!(self, Error::Refused(Refusal::Unauthorized(_)))
     }
 
-    /// Whether the error may soon be over: the leader did not answer or was overloaded, or the
-    /// cluster had no leader. A caller may then retry an operation that is safe to repeat.
+    /// Whether the error is transient: the leader did not respond or was overloaded, or the cluster had no leader. A
+    /// caller may then retry an operation that is safe to repeat.
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,

@@ -7,9 +7,9 @@
 //!
 //! - [`types`]: ids, terms, revisions and other small values.
 //! - [`error`]: the reasons for which a request fails. Each tells the caller whether anything may have changed.
-//! - [`advice`]: what an operator should do with a data directory.
+//! - [`advice`]: instructions for operators about a data directory.
 //! - [`proto`]: the messages of the log, of the data directory, and between members.
-//! - [`clients`]: what each client uses of a node's limits.
+//! - [`clients`]: each client's share of a node's limits.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 

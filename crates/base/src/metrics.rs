@@ -85,7 +85,7 @@ pub struct Metrics {
     pub peers: Peers,
 }
 
-/// Counts of what the node does.
+/// Counters and gauges of the node's activity.
 #[derive(Clone, Default)]
 pub struct Counts {
     pub puts: Counter,
@@ -96,7 +96,7 @@ pub struct Counts {
     pub leases_revoked: Counter,
     pub leases_renewed: Counter,
     pub leases_expired: Counter,
-    /// Rows of old versions that compaction has removed from the table.
+    /// Rows of old versions that compaction has removed from the database.
     pub compacted_rows: Counter,
     pub proposals_pending: Gauge,
     pub proposals_failed: Counter,
@@ -238,7 +238,7 @@ impl Metrics {
         );
         registry.register_with_unit(
             "store_flush_duration",
-            "Duration of a background flush of applied rows to the table",
+            "Duration of a background flush of applied rows to the database",
             Unit::Seconds,
             self.store_flush_seconds.clone(),
         );

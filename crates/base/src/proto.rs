@@ -34,7 +34,8 @@ pub use bellwether::peer::v1 as peer;
 
 /// The newest format of a `CommandBatch` that this version reads. `log.proto` says what each format added.
 pub const BATCH_FORMAT: u32 = 6;
-/// The newest format that version 0.1.0 reads.
+/// The newest format that a member is assumed to read if it has not reported its version. Development builds between
+/// 0.1.0 and 0.2.0 read this format before members reported versions. The release 0.1.0 reads only up to format 2.
 pub const FIRST_FORMAT: u32 = 4;
 
 impl log::CommandBatch {
@@ -64,7 +65,7 @@ impl From<log::command::Op> for log::Command {
 }
 
 impl log::Comparison {
-    /// Whether the comparison holds for a property that is in this order to its operand.
+    /// Whether the comparison holds, given the ordering of the key's property relative to the operand.
     pub fn admits(self, ordering: Ordering) -> bool {
         match self {
             Self::Equal => ordering.is_eq(),

@@ -1,4 +1,4 @@
-//! Sizes as text for people. The commands, the findings and the web console all use these decimal units.
+//! Human-readable sizes. The commands, the findings and the web console all use these decimal units.
 
 const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
 

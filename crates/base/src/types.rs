@@ -66,7 +66,7 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// A hash of the founding set. Every founder computes the same id, so no node has to propose one.
+/// A hash of the initial cluster. Every initial member computes the same id, so no node has to propose one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
@@ -76,7 +76,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// A random UUID, made at the first start in an empty directory: one life of one disk.
+/// A random UUID, generated at the first boot in an empty directory. It lasts until that directory is wiped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub uuid::Uuid);
 

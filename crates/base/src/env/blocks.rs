@@ -1,5 +1,5 @@
-//! Bytes in memory that a disk can read directly, without a copy by the kernel: whole blocks at an address
-//! that is a multiple of a block.
+//! Aligned buffers for direct I/O, which avoids a copy by the kernel: whole blocks at an address that is a multiple of
+//! the block size.
 //!
 //! Safe Rust cannot ask for an aligned allocation. So the buffer has one block more than it needs, and the
 //! bytes start at the first aligned address.
@@ -18,7 +18,7 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// Creates zeros: at least `bytes` of them, in whole blocks.
+    /// Creates a zeroed buffer of at least `bytes`, rounded up to whole blocks.
     pub fn zeros(bytes: usize) -> Self {
         let mut blocks = Self::default();
         blocks.reserve(bytes);

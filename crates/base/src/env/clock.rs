@@ -16,8 +16,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// The current time as the header `Date` has it (RFC 9110, section 5.6.7). It needs no [`Clock`],
-/// because nothing depends on it.
+/// The current time in the format of the `Date` header (RFC 9110, section 5.6.7). It needs no [`Clock`], because
+/// nothing depends on it.
 pub fn http_date() -> String {
     httpdate::fmt_http_date(SystemTime::now())
 }

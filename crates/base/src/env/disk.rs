@@ -63,7 +63,7 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
-/// The file in a data directory that the process of a node locks.
+/// The lock file of a data directory, which a running node holds.
 pub(super) const LOCK_FILE: &str = "LOCK";
 
 /// Adds the failed action and the path to an error, whose kind stays: `cannot("open", path)`.
@@ -94,7 +94,7 @@ fn is_unsupported(errno: Errno) -> bool {
     [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOTTY].contains(&errno)
 }
 
-/// The message for a name that no longer leads to the node's file.
+/// The error message for a path that no longer refers to the file that the node has open.
 pub fn displaced(name: &str) -> String {
     format!(
         "DATA_DIR/{name} was deleted, moved or replaced while this node ran. {}",
@@ -148,11 +148,11 @@ fn create_directory(dir: &Path, file_mode: u32) -> io::Result<()> {
 /// Real files, in a directory that is locked against a second process.
 pub struct RealDisk {
     root: PathBuf,
-    /// The mode of new files, which is that of the lock file. So a new directory is private, and one that others
-    /// may read stays readable.
+    /// The mode of new files, copied from the lock file. So a new directory is private, and one that others may read
+    /// stays readable.
     file_mode: u32,
     lock: FileLock,
-    /// The directory itself. While it is open, no other one gets its id.
+    /// A handle on the directory. While it is open, no other directory can reuse its inode number.
     opened_root: std::fs::File,
 }
 
@@ -171,18 +171,18 @@ impl RealDisk {
         Ok(Self { root: root.to_owned(), file_mode, lock, opened_root })
     }
 
-    /// Fails if the root no longer leads to the directory whose lock this process holds. No name may change then:
-    /// the directory that is there now may belong to another process.
+    /// Fails if the root path no longer refers to the directory that this process has locked. No file may then be
+    /// created, renamed or removed, because the directory at that path may belong to another process.
     fn check_locked(&self) -> io::Result<()> {
         let is_gone = self.root.metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        let leads_elsewhere = |path: &Path, open: &std::fs::File| {
+        let is_other_file = |path: &Path, open: &std::fs::File| {
             let both = path.metadata().ok().zip(open.metadata().ok());
             both.is_some_and(|(found, open)| (found.dev(), found.ino()) != (open.dev(), open.ino()))
         };
-        // People delete lock files, and that alone takes no data away.
+        // A missing lock file is tolerated: people delete lock files, and that alone loses no data.
         match is_gone
-            || leads_elsewhere(&self.root, &self.opened_root)
-            || leads_elsewhere(&self.root.join(LOCK_FILE), self.lock.file())
+            || is_other_file(&self.root, &self.opened_root)
+            || is_other_file(&self.root.join(LOCK_FILE), self.lock.file())
         {
             true => Err(io::Error::other(displaced(LOCK_FILE))),
             false => Ok(()),

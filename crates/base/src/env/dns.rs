@@ -16,24 +16,24 @@ use parking_lot::Mutex;
 
 use super::net::{BoxFuture, BoxStream, Listener, Net, RealNet, connect_to_any};
 
-/// The time for which a connection waits for a fresh answer although it has an older one.
-const PATIENCE: Duration = Duration::from_millis(25);
-/// Limit of remembered names. A cluster has far fewer members, but a joining node may name any address.
+/// How long a connection waits for a fresh lookup before it uses the cached addresses.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(25);
+/// Limit of cached names. A cluster has far fewer members, but a joining node may name any address.
 const MAX_NAMES: usize = 1024;
 
-type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
-type Lookup = Shared<BoxFuture<'static, Answer>>;
+type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
+type Lookup = Shared<BoxFuture<'static, LookupResult>>;
 
 #[derive(Default)]
 struct Name {
-    /// The last successful answer.
+    /// The result of the last successful lookup.
     known: Vec<SocketAddr>,
     running: Option<Lookup>,
-    /// The address of the last connection. It is tried first, so that only one connection waits for a filtered one.
+    /// The address of the last connection. It is tried first, so that a firewalled address delays only one connection.
     reached: Option<SocketAddr>,
 }
 
-/// TCP through the operating system, with remembered addresses.
+/// TCP through the operating system, with a cache of DNS results.
 pub struct ResolvingNet {
     look_up: fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>,
     /// By `host:port`.
@@ -50,7 +50,7 @@ impl Default for ResolvingNet {
 }
 
 impl ResolvingNet {
-    async fn resolve(&self, authority: &str) -> Answer {
+    async fn resolve(&self, authority: &str) -> LookupResult {
         if let Ok(address) = authority.parse() {
             return Ok(vec![address]);
         }
@@ -65,14 +65,14 @@ impl ResolvingNet {
         match known.is_empty() {
             true => lookup.await,
             false => {
-                Ok(tokio::time::timeout(PATIENCE, lookup).await.ok().and_then(Result::ok).unwrap_or(known))
+                Ok(tokio::time::timeout(REFRESH_TIMEOUT, lookup).await.ok().and_then(Result::ok).unwrap_or(known))
             }
         }
     }
 
     fn start(&self, authority: String) -> Lookup {
         let (names, answer) = (self.names.clone(), (self.look_up)(authority.clone()));
-        let lookup: BoxFuture<'static, Answer> = Box::pin(async move {
+        let lookup: BoxFuture<'static, LookupResult> = Box::pin(async move {
             let answer = answer.await.map_err(Arc::new);
             if let Some(name) = names.lock().get_mut(&authority) {
                 name.running = None;
@@ -140,6 +140,6 @@ mod tests {
         assert_eq!(began.elapsed(), SLOW, "the first lookup went on");
 
         assert_eq!(net.resolve("node-2:4000").await.expect("remembered"), first);
-        assert_eq!(began.elapsed(), SLOW + PATIENCE);
+        assert_eq!(began.elapsed(), SLOW + REFRESH_TIMEOUT);
     }
 }

@@ -1,9 +1,9 @@
-//! A disk for the laboratory that fails on command, so that real processes can be tested with a
-//! broken or a full disk.
+//! A disk for the lab that injects faults on command, so that real processes can be tested with a broken or a full
+//! disk.
 //!
-//! A slow disk stays slow until another fault is armed. Every other fault strikes once. What comes after it succeeds, as it does with a kernel that has
-//! reported the error, dropped the data and forgotten both: whoever tries again is told
-//! a lie, and must not.
+//! A slow disk stays slow until another fault is armed. Every other fault fires once, and later calls succeed. This
+//! imitates a kernel that reports an error once and then drops the data: a retry would falsely report success, so the
+//! caller must not retry.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,21 +22,21 @@ pub enum Fault {
     Sync,
     /// A write fails because the disk is full.
     Full,
-    /// Every sync takes so much longer.
+    /// Every sync is delayed by this duration.
     Slow(Duration),
 }
 
 impl Fault {
     fn error(self) -> io::Error {
         match self {
-            Fault::Sync => io::Error::other("the disk failed to sync (a fault of the laboratory)"),
+            Fault::Sync => io::Error::other("the disk failed to sync (a fault injected by the lab)"),
             Fault::Full => io::ErrorKind::StorageFull.into(),
             Fault::Slow(_) => io::ErrorKind::TimedOut.into(),
         }
     }
 }
 
-/// The next fault. It strikes at the first matching call on a file whose path contains `path`.
+/// The next fault. It fires at the first matching call on a file whose path contains `path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Armed {
     pub fault: Fault,
@@ -49,7 +49,7 @@ struct State {
     struck: u64,
 }
 
-/// The fault to come, shared with the disk. Clones share it, too.
+/// The armed fault, shared with the disk and between clones.
 #[derive(Clone, Debug, Default)]
 pub struct DiskFaults(Arc<Mutex<State>>);
 
@@ -63,12 +63,12 @@ impl DiskFaults {
         self.0.lock().armed.clone()
     }
 
-    /// The number of faults that have struck. A test with a fault that never struck proves nothing.
+    /// The number of faults that have fired. A test whose fault never fired proves nothing.
     pub fn struck(&self) -> u64 {
         self.0.lock().struck
     }
 
-    /// Waits as long as a slow disk makes a sync wait.
+    /// Delays a sync if the disk is set to be slow.
     fn delay(&self, path: &str) {
         let mut state = self.0.lock();
         if let Some(Armed { fault: Fault::Slow(delay), path: slow }) = &state.armed

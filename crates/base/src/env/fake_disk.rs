@@ -1,4 +1,4 @@
-//! A disk in memory that loses power, lies, fails, fills up and rots on demand.
+//! An in-memory disk that simulates power loss, ignored syncs, I/O errors, a full disk and bit rot.
 //!
 //! The disk keeps two images of every file: the data that the process sees, and the data that would survive a
 //! power cut. A sync copies writes from the first image to the second; a directory sync does the same for
@@ -22,7 +22,7 @@ use super::{Disk, File};
 /// The size that a disk writes in one piece. A torn write keeps a prefix, or some whole sectors.
 const SECTOR_BYTES: u64 = 512;
 
-/// Counts what has happened to a [`FakeDisk`].
+/// Statistics of a [`FakeDisk`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskStats {
     /// Calls that could change the data on the disk: writes, lengths, syncs, names.
@@ -127,8 +127,8 @@ fn split(path: &str) -> (&str, &str) {
 
 #[derive(Default)]
 struct DiskState {
-    /// The number of the current life. Every crash increments it, and each handle remembers its own.
-    life: u64,
+    /// The number of the current boot. Every crash increments it, and each handle remembers its own.
+    boot_id: u64,
     names: Names,
     durable_names: Names,
     pending_names: Vec<NameChange>,
@@ -144,8 +144,8 @@ struct DiskState {
 }
 
 impl DiskState {
-    fn check_life(&mut self, life: u64) -> io::Result<()> {
-        if self.life == life && self.operations_left != Some(0) {
+    fn check_boot(&mut self, boot_id: u64) -> io::Result<()> {
+        if self.boot_id == boot_id && self.operations_left != Some(0) {
             return Ok(());
         }
         self.stats.refused += 1;
@@ -153,8 +153,8 @@ impl DiskState {
     }
 
     /// Counts a call that changes something.
-    fn check_change(&mut self, life: u64) -> io::Result<()> {
-        self.check_life(life)?;
+    fn check_change(&mut self, boot_id: u64) -> io::Result<()> {
+        self.check_boot(boot_id)?;
         self.stats.operations += 1;
         if let Some(left) = &mut self.operations_left {
             *left -= 1;
@@ -162,8 +162,8 @@ impl DiskState {
         Ok(())
     }
 
-    fn check_sync(&mut self, life: u64) -> io::Result<()> {
-        self.check_change(life)?;
+    fn check_sync(&mut self, boot_id: u64) -> io::Result<()> {
+        self.check_change(boot_id)?;
         self.stats.syncs += 1;
         if self.fail_syncs {
             return Err(io::Error::other("the disk failed to sync"));
@@ -180,12 +180,12 @@ impl DiskState {
     }
 }
 
-/// The module's documentation describes this disk. All clones share it.
+/// A simulated disk, described in the module's documentation. All clones share it.
 #[derive(Clone, Default)]
 pub struct FakeDisk {
     state: Arc<Mutex<DiskState>>,
-    /// The life to which this handle is bound. `None` means the current life.
-    life: Option<u64>,
+    /// The boot to which this handle is bound. `None` means the current boot.
+    boot_id: Option<u64>,
 }
 
 impl fmt::Debug for FakeDisk {
@@ -201,17 +201,17 @@ impl FakeDisk {
         Self::default()
     }
 
-    /// Returns a handle that becomes useless in a crash, as a process does. So the remains of an old store
-    /// cannot reach the disk of a new one.
+    /// Returns a handle that a crash invalidates, as it would end a process. So leftover tasks of an old store cannot
+    /// reach the disk of a new one.
     pub fn boot(&self) -> Self {
-        Self { life: Some(self.state.lock().life), ..self.clone() }
+        Self { boot_id: Some(self.state.lock().boot_id), ..self.clone() }
     }
 
     /// Ends the process, but keeps the power. Everything that the process wrote stays, synced or not, until a
     /// power cut.
     pub fn kill(&self) {
         let mut state = self.state.lock();
-        state.life += 1;
+        state.boot_id += 1;
         state.operations_left = None;
     }
 
@@ -220,7 +220,7 @@ impl FakeDisk {
     /// before the node's tasks are dropped, so that they cannot write anything while they end.
     pub fn crash(&self, rng: &mut impl Rng) {
         let mut state = self.state.lock();
-        state.life += 1;
+        state.boot_id += 1;
         state.operations_left = None;
         state.stats.crashes += 1;
         let changes = std::mem::take(&mut state.pending_names);
@@ -231,7 +231,7 @@ impl FakeDisk {
         state.names = state.durable_names.clone();
         let inodes: Vec<SharedInode> = state.names.values().cloned().collect();
         for inode in inodes {
-            settle(&mut inode.lock(), &mut state.stats, rng);
+            apply_crash(&mut inode.lock(), &mut state.stats, rng);
         }
     }
 
@@ -273,7 +273,7 @@ impl FakeDisk {
         };
         let names: Names = self.state.lock().names.iter().map(copy).collect();
         let state = DiskState { durable_names: names.clone(), names, ..DiskState::default() };
-        Self { state: Arc::new(Mutex::new(state)), life: None }
+        Self { state: Arc::new(Mutex::new(state)), boot_id: None }
     }
 
     /// Deletes all files behind the back of the process, whose open handles still work.
@@ -299,8 +299,7 @@ impl FakeDisk {
         self.state.lock().fail_next_sync = true;
     }
 
-    /// Makes all syncs lie: they report success and make nothing durable. A test of durability must notice
-    /// that.
+    /// Makes all syncs report success without making anything durable. A durability test must notice that.
     pub fn ignore_syncs(&self, ignore: bool) {
         self.state.lock().ignore_syncs = ignore;
     }
@@ -321,7 +320,7 @@ impl FakeDisk {
 }
 
 /// Decides which data of a file survives a crash.
-fn settle(inode: &mut Inode, stats: &mut DiskStats, rng: &mut impl Rng) {
+fn apply_crash(inode: &mut Inode, stats: &mut DiskStats, rng: &mut impl Rng) {
     let pending = std::mem::take(&mut inode.pending);
     let keep = rng.random_range(0..=pending.len());
     stats.lost_writes += (pending.len() - keep) as u64;
@@ -338,20 +337,20 @@ fn settle(inode: &mut Inode, stats: &mut DiskStats, rng: &mut impl Rng) {
 
 struct FakeFile {
     disk: FakeDisk,
-    life: u64,
+    boot_id: u64,
     inode: SharedInode,
 }
 
 impl fmt::Debug for FakeFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FakeFile").field("life", &self.life).finish_non_exhaustive()
+        f.debug_struct("FakeFile").field("life", &self.boot_id).finish_non_exhaustive()
     }
 }
 
 impl FakeFile {
     fn change(&self, change: FileChange, end: u64) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        state.check_change(self.life)?;
+        state.check_change(self.boot_id)?;
         let len = self.inode.lock().seen.len() as u64;
         let room = state.room();
         if room.is_none_or(|room| end.saturating_sub(len) <= room) {
@@ -377,12 +376,12 @@ impl FakeFile {
 
 impl File for FakeFile {
     fn len(&self) -> io::Result<u64> {
-        self.disk.state.lock().check_life(self.life)?;
+        self.disk.state.lock().check_boot(self.boot_id)?;
         Ok(self.inode.lock().seen.len() as u64)
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.disk.state.lock().check_life(self.life)?;
+        self.disk.state.lock().check_boot(self.boot_id)?;
         let mut inode = self.inode.lock();
         if std::mem::take(&mut inode.fail_next_read) {
             return Err(io::Error::other("the disk failed to read"));
@@ -407,7 +406,7 @@ impl File for FakeFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        state.check_sync(self.life)?;
+        state.check_sync(self.boot_id)?;
         if state.ignore_syncs {
             return Ok(());
         }
@@ -430,12 +429,12 @@ impl File for FakeFile {
 impl Disk for FakeDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn File>> {
         let mut state = self.state.lock();
-        let life = self.life.unwrap_or(state.life);
-        state.check_life(life)?;
+        let boot_id = self.boot_id.unwrap_or(state.boot_id);
+        state.check_boot(boot_id)?;
         let inode = match state.names.get(path) {
             Some(inode) => inode.clone(),
             None if create => {
-                state.check_change(life)?;
+                state.check_change(boot_id)?;
                 let inode = SharedInode::default();
                 state.names.insert(path.to_owned(), inode.clone());
                 state.past_names.insert(path.to_owned());
@@ -444,13 +443,13 @@ impl Disk for FakeDisk {
             }
             None => return Err(io::Error::new(io::ErrorKind::NotFound, format!("no file {path}"))),
         };
-        Ok(Arc::new(FakeFile { disk: self.clone(), life, inode }))
+        Ok(Arc::new(FakeFile { disk: self.clone(), boot_id, inode }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        let life = self.life.unwrap_or(state.life);
-        state.check_change(life)?;
+        let boot_id = self.boot_id.unwrap_or(state.boot_id);
+        state.check_change(boot_id)?;
         if !state.names.contains_key(from) {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("no file {from}")));
         }
@@ -463,8 +462,8 @@ impl Disk for FakeDisk {
 
     fn remove(&self, path: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        let life = self.life.unwrap_or(state.life);
-        state.check_change(life)?;
+        let boot_id = self.boot_id.unwrap_or(state.boot_id);
+        state.check_change(boot_id)?;
         if state.names.remove(path).is_some() {
             state.pending_names.push(NameChange::Unlink(path.to_owned()));
         }
@@ -473,16 +472,16 @@ impl Disk for FakeDisk {
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let mut state = self.state.lock();
-        let life = self.life.unwrap_or(state.life);
-        state.check_life(life)?;
+        let boot_id = self.boot_id.unwrap_or(state.boot_id);
+        state.check_boot(boot_id)?;
         let in_dir = state.names.keys().map(|path| split(path)).filter(|(at, _)| *at == dir);
         Ok(in_dir.map(|(_, name)| name.to_owned()).collect())
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let mut state = self.state.lock();
-        let life = self.life.unwrap_or(state.life);
-        state.check_sync(life)?;
+        let boot_id = self.boot_id.unwrap_or(state.boot_id);
+        state.check_sync(boot_id)?;
         if state.ignore_syncs {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The disk of one life of a node. It notices when its files are taken away, and can be closed for good.
+//! The disk for one boot of a node. It detects files that were deleted or moved, and can be closed permanently.
 //!
 //! Unix lets a process write to a file that was deleted, so a node whose directory is gone would go on
 //! acknowledging writes that end with the process. [`FencedDisk::displaced`] finds that out: the name of each
@@ -56,7 +56,7 @@ impl Fence {
 pub struct FencedDisk {
     inner: Arc<dyn Disk>,
     fence: Arc<Fence>,
-    /// The files that are open, by their present names. A name leaves before this disk changes it, and returns
+    /// The open files, by their current names. An entry is removed before this disk changes the name, and reinserted
     /// afterwards. So the lock is never held during a call, which may block.
     names: Mutex<BTreeMap<String, Weak<FencedFile>>>,
 }
@@ -76,7 +76,8 @@ impl FencedDisk {
         self.fence.closed.get().map(String::as_str)
     }
 
-    /// The age of the oldest write or sync that has not returned. Synced writes do not count, because the log times them.
+    /// The age of the oldest write or sync that has not returned. Synced writes do not count, because the log times
+    /// them.
     pub fn stalled_for(&self) -> Duration {
         self.fence.timed.lock().first().map_or(Duration::ZERO, Instant::elapsed)
     }
@@ -93,12 +94,12 @@ impl FencedDisk {
         let is_displaced = |(name, known): &(String, Weak<FencedFile>)| {
             // This disk may have changed the name itself in the meantime.
             let is_still_known = || self.names.lock().get(name).is_some_and(|now| now.ptr_eq(known));
-            known.upgrade().is_some_and(|file| self.leads_elsewhere(name, &file) && is_still_known())
+            known.upgrade().is_some_and(|file| self.is_other_file(name, &file) && is_still_known())
         };
         open.into_iter().find(is_displaced).map(|(name, _)| name)
     }
 
-    fn leads_elsewhere(&self, name: &str, file: &FencedFile) -> bool {
+    fn is_other_file(&self, name: &str, file: &FencedFile) -> bool {
         match self.inner.open(name, false) {
             Ok(found) => found.id().zip(file.id()).is_some_and(|(found, open)| found != open),
             // Other errors prove nothing: the process may have run out of file descriptors, for example.
@@ -114,7 +115,8 @@ impl Disk for FencedDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn File>> {
         let inner = self.fence.pass(|| self.inner.open(path, create))?;
         let mut names = self.names.lock();
-        // All who open a file share one handle. Otherwise its name would be forgotten with the handle that ends first.
+        // All callers share one handle for a file. Otherwise the name would be forgotten when the first handle is
+        // dropped.
         let known = names.get(path).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| known.id().is_some_and(|id| Some(id) == inner.id())) {
             return Ok(known);

@@ -16,12 +16,12 @@ use super::Workers;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time and length of each file. A change of a file changes at least one of them.
+/// The modification time and length of each file. A change of a file changes at least one of them.
 type Stamps = Vec<Option<(SystemTime, u64)>>;
 type Load<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
 
 pub struct FromFiles<T> {
-    /// The name of the files in the log.
+    /// The description of the files in log messages.
     name: &'static str,
     files: Vec<PathBuf>,
     load: Load<T>,

@@ -41,7 +41,7 @@ send KILL
 #[derive(Debug)]
 pub struct Guard {
     shell: Child,
-    /// A text that no other guard has.
+    /// A string that is unique to this guard.
     mark: String,
 }
 
@@ -62,12 +62,12 @@ impl Guard {
         Ok(Self { shell: shell.spawn()?, mark })
     }
 
-    /// The variable that the command must have.
+    /// The environment variable that marks the command's processes.
     pub fn variable(&self) -> (&'static str, &str) {
         (VARIABLE, &self.mark)
     }
 
-    /// The groups of all processes that the command has started, as far as the system tells.
+    /// The process groups of everything that the command has started, as far as the system reports them.
     pub fn groups(&self) -> Vec<Pid> {
         let group = |pid: u32| getpgid(Some(Pid::from_raw(pid.try_into().ok()?)?)).ok();
         let mut groups: Vec<Pid> =

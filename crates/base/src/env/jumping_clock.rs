@@ -1,23 +1,23 @@
-//! A wall clock for the laboratory: it can be set ahead of the right time.
+//! A wall clock for the lab, which can be set ahead of the real time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::Clock;
 
-/// Clones share the clock's error.
+/// A clock with an adjustable offset. Clones share the offset.
 #[derive(Clone)]
 pub struct JumpingClock {
-    right: Arc<dyn Clock>,
+    inner: Arc<dyn Clock>,
     ahead_ms: Arc<AtomicU64>,
 }
 
 impl JumpingClock {
-    pub fn new(right: Arc<dyn Clock>) -> Self {
-        Self { right, ahead_ms: Arc::default() }
+    pub fn new(inner: Arc<dyn Clock>) -> Self {
+        Self { inner, ahead_ms: Arc::default() }
     }
 
-    /// Sets the clock ahead by this many milliseconds. 0 makes it right again.
+    /// Sets the clock ahead by this many milliseconds. 0 restores the real time.
     pub fn jump(&self, ahead_ms: u64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
@@ -25,6 +25,6 @@ impl JumpingClock {
 
 impl Clock for JumpingClock {
     fn now_ms(&self) -> u64 {
-        self.right.now_ms().saturating_add(self.ahead_ms.load(Ordering::Relaxed))
+        self.inner.now_ms().saturating_add(self.ahead_ms.load(Ordering::Relaxed))
     }
 }

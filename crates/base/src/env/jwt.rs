@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::from_files::{FromFiles, cannot_use};
 
-/// The checked setting `AUTH_TOKEN=jwt,...`.
+/// The validated setting `AUTH_TOKEN=jwt,...`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtConfig {
     pub method: Algorithm,
@@ -40,7 +40,7 @@ pub struct Claims {
     pub nbf: u64,
 }
 
-/// Makes and verifies tokens. All clones share the keys.
+/// Issues and verifies tokens. All clones share the keys.
 #[derive(Clone)]
 pub struct Jwt {
     ttl: Duration,
@@ -50,7 +50,7 @@ pub struct Jwt {
 /// The keys, as they were in the files at one time.
 pub struct Keys {
     method: Algorithm,
-    /// `None` if another system makes the tokens.
+    /// `None` if another system issues the tokens.
     private: Option<EncodingKey>,
     public: DecodingKey,
 }
@@ -69,7 +69,7 @@ impl Jwt {
         &self.keys
     }
 
-    /// Makes a token. Returns `None` if this node has no private key.
+    /// Issues a token. Returns `None` if this node has no private key.
     pub fn sign(&self, username: String, revision: u64, now_ms: u64) -> Option<String> {
         let exp = (now_ms / 1000).saturating_add(self.ttl.as_secs());
         // Signing cannot fail: a key that cannot sign was refused when it was read.
@@ -87,20 +87,20 @@ impl Keys {
         let method = config.method;
         let public = match (&public, &private) {
             (Some(pem), _) if method.family() != AlgorithmFamily::Hmac => {
-                public_key(method, pem).map_err(|error| unfit("pub-key", method, error))?
+                public_key(method, pem).map_err(|error| invalid_key("pub-key", method, error))?
             }
-            (_, Some(pem)) => public_key_of(method, pem).map_err(|error| unfit("priv-key", method, error))?,
+            (_, Some(pem)) => public_key_of(method, pem).map_err(|error| invalid_key("priv-key", method, error))?,
             (_, None) => return Err("BELLWETHER_AUTH_TOKEN: priv-key=FILE is missing".to_owned()),
         };
         if let Some(why) = private.as_ref().and_then(|secret| weakness(method, secret)) {
             tracing::warn!("BELLWETHER_AUTH_TOKEN: {why}");
         }
         let private = private.map(|pem| private_key(method, &pem)).transpose();
-        let private = private.map_err(|error| unfit("priv-key", method, error))?;
+        let private = private.map_err(|error| invalid_key("priv-key", method, error))?;
         let keys = Self { method, private, public };
         let claims = Claims { username: String::new(), revision: 0, exp: u64::MAX, nbf: 0 };
         let probe = keys.sign(&claims).transpose();
-        let probe = probe.map_err(|error| unfit("priv-key", method, error))?;
+        let probe = probe.map_err(|error| invalid_key("priv-key", method, error))?;
         if probe.is_some_and(|token| keys.verify(&token, 0).is_none()) {
             return Err("BELLWETHER_AUTH_TOKEN: pub-key and priv-key do not belong together".to_owned());
         }
@@ -122,7 +122,7 @@ impl Keys {
     }
 }
 
-fn unfit(key: &str, method: Algorithm, error: impl Display) -> String {
+fn invalid_key(key: &str, method: Algorithm, error: impl Display) -> String {
     format!(
         "BELLWETHER_AUTH_TOKEN: {key} is not a valid key for {method:?} (use PEM, and PKCS #8 for a private key): {error}"
     )

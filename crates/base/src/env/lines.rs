@@ -3,7 +3,8 @@
 //! The file is opened again for each batch, so a rotation needs no signal. It is opened for appending, so a truncation
 //! leaves no hole.
 //!
-//! Under systemd, standard output is a socket, which cannot be opened by its name. So its names mean the descriptor.
+//! Under systemd, standard output is a socket, which cannot be opened by path. So paths such as `/dev/stdout` are
+//! mapped to the file descriptor.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -21,7 +22,7 @@ const STDERR: [&str; 3] = ["/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"];
 
 pub struct LineFile(PathBuf);
 
-/// A copy of the descriptor that the path stands for, if it does.
+/// Duplicates standard output or standard error, if the path names one of them.
 fn standard_stream(path: &Path) -> Option<io::Result<File>> {
     let is_among = |names: &[&str]| names.iter().any(|name| path == Path::new(name));
     let copy = match (is_among(&STDOUT), is_among(&STDERR)) {
@@ -77,7 +78,7 @@ impl LineFile {
             }
         };
 
-        // A full disk may have taken half a line. Take that back, because the rest may go to the next file.
+        // A full disk may have accepted half a line. Truncate it, because the rest may go to the next file.
         let whole = lines[..written].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let shorten = |length: u64| file.set_len(length.saturating_sub((written - whole) as u64));
         let is_taken_back = whole < written && file.metadata().and_then(|it| shorten(it.len())).is_ok();

@@ -84,12 +84,12 @@ pub fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Waits until all lines are written and `last_words` has returned, but for [`LAST_LINES`] at most.
-pub fn finish(last_words: impl FnOnce() + Send + 'static) {
+/// Waits until all lines are written and `final_write` has returned, but for [`LAST_LINES`] at most.
+pub fn finish(final_write: impl FnOnce() + Send + 'static) {
     let (done, finished) = std::sync::mpsc::channel();
     let finishing = move || {
         CHANGED.wait_while(&mut QUEUE.lock(), |queue| queue.is_writing || !queue.lines.is_empty());
-        last_words();
+        final_write();
         // The caller may have given up.
         let _ = done.send(());
     };

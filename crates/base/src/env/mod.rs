@@ -54,7 +54,7 @@ pub use timer::Timer;
 pub use tls::Tls;
 pub use workers::{Worker, Workers};
 
-/// Everything outside the process that a node may use.
+/// The environment of a node: everything outside the process that it may use.
 #[derive(Clone)]
 pub struct World {
     pub net: Arc<dyn Net>,
@@ -73,7 +73,7 @@ pub fn etcd_around(data_dir: &Path) -> io::Result<Option<PathBuf>> {
     // DATA_DIR itself may be a link to another disk.
     let data_dir = std::path::absolute(data_dir)?;
     let Some(around) = data_dir.parent() else { return Ok(None) };
-    // If this cannot be found out, the node must not found an empty cluster beside the data.
+    // Any other error is returned, because the node must not bootstrap an empty cluster beside etcd's data.
     for part in ["member/snap", "member/wal"] {
         match around.join(part).symlink_metadata() {
             Ok(_) => return Ok(Some(around.to_owned())),
@@ -106,7 +106,7 @@ impl World {
         Ok(Self { etcd: Some(Arc::new(etcd)), ..self })
     }
 
-    /// Adds the security with which this node and the other members identify each other.
+    /// Adds the credentials with which this node and the other members authenticate each other.
     pub fn secured(self, security: Security) -> Self {
         let net = Arc::new(security::SecureNet { net: self.net, security: security.clone() });
         Self { net, security, ..self }

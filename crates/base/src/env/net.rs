@@ -108,8 +108,8 @@ impl Stream for TcpStream {
 /// them wait.
 const BACKLOG: u32 = 1024;
 
-/// Closes a connection after a minute and a half without an answer. A client that waits for hours sends
-/// nothing, and may have disappeared without closing its connection.
+/// TCP keepalive, which closes a connection after 90 s without a response. A client that waits for hours sends nothing,
+/// and may have disappeared without closing its connection.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
@@ -198,7 +198,8 @@ pub(super) async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(BoxS
                 stream.set_nodelay(true)?;
                 return Ok((Box::new(stream), address));
             }
-            // A refusal proves that the process has ended, which the lack of a route to another address does not undo.
+            // A refused connection proves that the process has ended, so it takes precedence over errors such as a
+            // missing route.
             Some((Err(_), _)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
             Some((Err(error), _)) => failure = error,
             None => return Err(failure),
@@ -206,7 +207,7 @@ pub(super) async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(BoxS
     }
 }
 
-/// Keeps the first address first.
+/// Interleaves IPv4 and IPv6 addresses, and keeps the first address first.
 fn alternate_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_like_first = |address: &&SocketAddr| address.is_ipv6() == addresses[0].is_ipv6();
     let mut others = addresses.iter().filter(|address| !is_like_first(address));
@@ -219,8 +220,8 @@ fn alternate_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     ordered
 }
 
-/// The address that stands for all clients of a socket in the file system. They are on this machine.
-const HERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+/// The address that stands for all clients of a Unix socket, which are on this machine.
+const UNIX_CLIENT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 impl Stream for UnixStream {
     fn adopt(self: Box<Self>) -> io::Result<BoxStream> {
@@ -228,28 +229,28 @@ impl Stream for UnixStream {
     }
 }
 
-struct FileListener(UnixListener);
+struct UnixSocketListener(UnixListener);
 
-impl Listener for FileListener {
+impl Listener for UnixSocketListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxStream, SocketAddr)>> {
         Box::pin(async {
             let (stream, _) = self.0.accept().await?;
-            Ok((Box::new(stream) as BoxStream, HERE))
+            Ok((Box::new(stream) as BoxStream, UNIX_CLIENT_ADDRESS))
         })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(HERE)
+        Ok(UNIX_CLIENT_ADDRESS)
     }
 }
 
-/// Listens on a socket in the file system. Replaces a socket that an earlier process has left behind.
+/// Listens on a Unix socket. Replaces a stale socket that an earlier process has left behind.
 pub async fn bind_file(path: &Path) -> io::Result<Box<dyn Listener>> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     if is_socket && UnixStream::connect(path).await.is_err() {
         fs::remove_file(path)?;
     }
-    Ok(Box::new(FileListener(UnixListener::bind(path)?)))
+    Ok(Box::new(UnixSocketListener(UnixListener::bind(path)?)))
 }
 
 #[cfg(test)]

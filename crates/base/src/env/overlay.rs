@@ -1,8 +1,8 @@
 //! A disk over a directory that must stay as it is. Unchanged data is read from the directory, and changes go
 //! to temporary files.
 //!
-//! For example, a node was killed while it wrote its log. The log can only be opened if the torn end is cut
-//! off, so it is cut off here, and the file in the directory keeps it.
+//! For example, a node was killed while it wrote its log. The log can only be opened if the torn tail is truncated, so
+//! the overlay truncates it, while the file in the directory stays unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use super::disk::{LOCK_FILE, cannot, files_in, not_locked};
 use super::{Disk, File, FileLock};
 
-/// The table of etcd, in its data directory. A running etcd holds a lock on it.
-pub(super) const ETCD_TABLE: &str = "member/snap/db";
+/// The path of etcd's database within its data directory. A running etcd holds a lock on it.
+pub(super) const ETCD_DATABASE: &str = "member/snap/db";
 /// The unit in which changes are kept. With smaller blocks, reading a log would take more calls.
 const BLOCK_BYTES: u64 = 64 * 1024;
 
@@ -27,7 +27,7 @@ type Files = BTreeMap<String, Option<Arc<OverlayFile>>>;
 pub struct OverlayDisk {
     /// The directory, which is only read.
     root: PathBuf,
-    /// The directory for the temporary files, which have no names. So they end with this process.
+    /// The directory for the temporary files. They are unlinked, so they disappear with this process.
     temporary: PathBuf,
     files: Mutex<Files>,
     /// Keeps other processes from using the directory. `None` if no process has ever locked it.
@@ -43,7 +43,7 @@ impl OverlayDisk {
     /// Opens the data directory of etcd. Fails if etcd uses it. As long as this disk exists, an etcd that is started
     /// there waits.
     pub fn of_etcd(root: &Path, temporary: &Path) -> io::Result<Self> {
-        Self::locked_by(ETCD_TABLE, root, temporary)
+        Self::locked_by(ETCD_DATABASE, root, temporary)
     }
 
     fn locked_by(lock: &str, root: &Path, temporary: &Path) -> io::Result<Self> {
@@ -121,7 +121,7 @@ impl Disk for OverlayDisk {
         Ok(())
     }
 
-    /// None, so that no log segment and no smaller table is made ahead of time.
+    /// Reports no free space, so that no log segment is preallocated and no smaller database is built.
     fn free_bytes(&self) -> Option<u64> {
         Some(0)
     }
@@ -140,7 +140,7 @@ struct OverlayFile {
 struct Changes {
     /// The length of the file.
     len: u64,
-    /// The length of the part of `below` that still counts. After a cut, zeros follow it.
+    /// The length of the part of `below` that is still visible. After a truncation, zeros follow it.
     kept: u64,
     /// The numbers of the blocks in `above`. Each of them is complete there.
     blocks: BTreeSet<u64>,

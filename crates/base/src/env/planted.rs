@@ -18,7 +18,7 @@ pub enum Bug {
     TailNotTruncated,
     /// The directory is not synced after one of its files was renamed.
     DirectoryNotSynced,
-    /// The table reports that it is one entry older than it is.
+    /// The database reports that it is one entry older than it is.
     AppliedTwice,
     /// A snapshot lacks the last change.
     SnapshotLacksTheLast,
@@ -36,7 +36,7 @@ pub enum Bug {
     LocalReadBeforeRecovery,
     /// Every write is acknowledged when only the leader has it.
     AcknowledgedBeforeCommit,
-    /// A forwarded write is sent again if its answer is late.
+    /// A forwarded write is sent again if its response is late.
     ForwardedTwice,
     /// The condition of a write is checked when the write arrives, not when it is applied.
     ConditionJudgedEarly,
@@ -46,7 +46,7 @@ pub enum Bug {
     WipedComesBackAsItself,
     /// A leader without a quorum continues to act as the leader.
     LeaderNeverSilent,
-    /// A leader that checks whether it still leads counts a learner's answer as a vote.
+    /// A leader that checks whether it still leads counts a learner's response as a vote.
     LearnerCounted,
     /// A leader counts the member that asks for a read index, although this member no longer has a vote.
     RemovedMemberCounted,
@@ -62,17 +62,17 @@ pub enum Bug {
     LaterLeaderRefused,
     /// A new node refuses the leader after a restart, because its log does not name any member yet.
     NewNodeNeverFilled,
-    /// A member accepts any run with a higher count of starts, wherever it descends from.
+    /// A member accepts any boot with a higher boot count, whichever boot it descends from.
     HigherCountPasses,
     /// A directory does not remember that it was refused as a copy.
     RefusalForgotten,
-    /// A node registers its start without asking first whether any member would refuse it.
+    /// A node registers its boot without asking first whether any member would refuse it.
     StartNotChecked,
-    /// The table's pages are not verified after the start.
+    /// The database's pages are not verified after a boot.
     PagesNotVerified,
     /// Pages that nobody reads are never verified.
     NeverScrubbed,
-    /// A node goes on after it has found its table damaged.
+    /// A node continues after it has found its database corrupt.
     DamageIgnored,
     /// A node does not notice that its directory was deleted.
     DirectoryNotWatched,

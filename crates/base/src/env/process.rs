@@ -23,7 +23,7 @@ pub fn resident_bytes() -> Option<u64> {
     platform::usage(std::process::id()).map(|usage| usage.resident_bytes)
 }
 
-/// Reads the usage of this process. Returns `None` if the system does not tell, as in a container without `/proc`.
+/// Reads the usage of this process. Returns `None` if it is unavailable, as in a container without `/proc`.
 pub fn usage() -> Option<ProcessUsage> {
     let pid = std::process::id();
     let usage = platform::usage(pid)?;

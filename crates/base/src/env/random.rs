@@ -28,7 +28,7 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A handle without a size for the thread's generator.
+/// A zero-sized handle to the thread's generator.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeRng;
 

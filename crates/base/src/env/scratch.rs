@@ -12,7 +12,7 @@ use super::File;
 
 #[derive(Debug)]
 pub struct Scratch {
-    /// Only read.
+    /// The underlying file, which is never written.
     below: Arc<dyn File>,
     changes: Mutex<Changes>,
 }
@@ -20,7 +20,7 @@ pub struct Scratch {
 #[derive(Debug)]
 struct Changes {
     len: u64,
-    /// The length of the part of `below` that still counts. After a cut, zeros follow it.
+    /// The length of the part of `below` that is still visible. After a truncation, zeros follow it.
     kept: u64,
     /// Offsets and bytes, oldest first.
     writes: Vec<(u64, Vec<u8>)>,

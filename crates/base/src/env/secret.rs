@@ -1,4 +1,4 @@
-//! Identifies members without certificates, by a secret that all of them have and never send.
+//! Authenticates members without certificates, by a shared secret that is never sent.
 //!
 //! Each side of a connection sends a random number, and proves that it has the secret with a keyed BLAKE3
 //! hash over both numbers:
@@ -9,10 +9,9 @@
 //! connecting  →  hash(secret; 1, a, b)
 //! ```
 //!
-//! An attacker who records this exchange cannot use it on another connection. An attacker who can change
-//! packets could still take over an established connection; only TLS prevents that. On a connection with TLS,
-//! the hash also covers a value that only the two ends of this connection know, so nobody can stand in
-//! between.
+//! An attacker who records this exchange cannot replay it on another connection. An attacker who can change packets
+//! could still take over an established connection; only TLS prevents that. On a connection with TLS, the hash also
+//! covers a value that only the two ends know (channel binding), which rules out a man in the middle.
 
 use std::fmt::{self, Debug, Formatter};
 use std::io;
@@ -24,7 +23,7 @@ use super::random;
 use super::tls::Binding;
 
 const BYTES: usize = 32;
-/// Gives the key a context: the same text as a secret for another purpose yields another key.
+/// The context for key derivation: the same secret, used for another purpose, yields another key.
 const CONTEXT: &str = "bellwether 2026-12 members of a cluster know each other";
 
 /// The error if the other end proves another secret.
@@ -117,7 +116,7 @@ mod tests {
     use super::*;
 
     /// Returns whether each side accepts the other.
-    async fn meet(connects: (&Secret, Binding), accepts: (&Secret, Binding)) -> (bool, bool) {
+    async fn handshake(connects: (&Secret, Binding), accepts: (&Secret, Binding)) -> (bool, bool) {
         let (mut one, mut other) = tokio::io::duplex(1024);
         let accepting = async {
             let demanded = accepts.0.verify(&mut other, Some(&accepts.1)).await.is_ok();
@@ -136,12 +135,12 @@ mod tests {
     async fn only_members_with_the_same_secret_connect() {
         let (ours, theirs) = (Secret::of(b"ours"), Secret::of(b"theirs"));
         let (one, other) = ([1; BYTES], [2; BYTES]);
-        assert_eq!(meet((&ours, one), (&ours, one)).await, (true, true));
-        assert_eq!(meet((&theirs, one), (&ours, one)).await, (false, false));
-        assert_eq!(meet((&ours, one), (&ours, other)).await, (false, false), "somebody is in between");
+        assert_eq!(handshake((&ours, one), (&ours, one)).await, (true, true));
+        assert_eq!(handshake((&theirs, one), (&ours, one)).await, (false, false));
+        assert_eq!(handshake((&ours, one), (&ours, other)).await, (false, false), "somebody is in between");
     }
 
-    /// An attacker repeats an introduction that it has recorded.
+    /// An attacker replays a handshake that it has recorded.
     #[tokio::test]
     async fn a_recorded_proof_is_useless() {
         let secret = Secret::of(b"ours");

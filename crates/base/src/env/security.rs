@@ -1,4 +1,4 @@
-//! How a node identifies others: members by certificates, by a secret, or by both, and users by their tokens.
+//! Authentication: of members by certificates, by a secret, or by both, and of users by their tokens.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt;
 use super::net::{BoxFuture, BoxStream, Listener, MEMBER_PREFACE, Net};
 use super::{Jwt, Secret, Tls};
 
-/// Without `secret` and `tls`, a node believes every peer that claims to be a member.
+/// A node's credentials. Without `secret` and `tls`, it trusts every peer that claims to be a member.
 #[derive(Clone, Default)]
 pub struct Security {
     pub secret: Option<Secret>,

@@ -22,7 +22,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(45);
 pub enum NodeAction {
     /// SIGKILL: the process ends at once, as in a crash
     Kill,
-    /// SIGTERM: the node finishes requests, hands over the leadership and ends
+    /// SIGTERM: the node finishes requests, transfers leadership and exits
     Stop,
     /// Start the node again with its data, and wait until it is ready
     Start,
@@ -46,7 +46,7 @@ pub enum NodeAction {
     /// Say what a step of a lesson would do now
     #[value(skip)]
     Label,
-    /// Return the findings of the laboratory's checker
+    /// Return the findings of the lab's checker
     #[value(skip)]
     Judge,
 }

@@ -13,14 +13,14 @@ use super::{Disk, Workers};
 use crate::env::failing_disk::{DiskFaults, FailingDisk};
 
 /// Runs one check on all disks, each of them empty.
-fn over_all(promise: fn(&dyn Disk)) {
+fn for_each_disk(check: fn(&dyn Disk)) {
     let dir = tempfile::tempdir().expect("a directory");
-    promise(&RealDisk::open(dir.path()).expect("a real disk"));
+    check(&RealDisk::open(dir.path()).expect("a real disk"));
     let below = tempfile::tempdir().expect("a directory");
-    promise(&OverlayDisk::open(below.path(), dir.path()).expect("an overlay"));
-    promise(&FakeDisk::new());
-    promise(&FakeDisk::new().boot());
-    promise(&FailingDisk::new(Arc::new(FakeDisk::new()), DiskFaults::default()));
+    check(&OverlayDisk::open(below.path(), dir.path()).expect("an overlay"));
+    check(&FakeDisk::new());
+    check(&FakeDisk::new().boot());
+    check(&FailingDisk::new(Arc::new(FakeDisk::new()), DiskFaults::default()));
 }
 
 fn read(disk: &dyn Disk, path: &str) -> Vec<u8> {
@@ -32,7 +32,7 @@ fn read(disk: &dyn Disk, path: &str) -> Vec<u8> {
 
 #[test]
 fn every_handle_reads_the_latest_data() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         let file = disk.open("d/a", true).expect("made, with its directory");
         file.write_at(3, b"abc").expect("beyond the end: zeros before it");
         file.write_at(4, b"x").expect("in the middle");
@@ -46,11 +46,11 @@ fn every_handle_reads_the_latest_data() {
     });
 }
 
-/// Covers whole blocks, which may take another way to the disk, parts of blocks, and writes that the kernel
-/// still buffers. A read must return the latest of them.
+/// Covers whole blocks, which may use direct I/O, partial blocks, and writes that the kernel still buffers. A read must
+/// return the latest of them.
 #[test]
 fn reads_return_the_latest_of_all_writes_synced_or_not() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         let file = disk.open("d/filling", true).expect("made");
         let zeros = Blocks::zeros(3 * BLOCK_BYTES);
         file.write_synced(0, zeros.as_slice()).expect("the file grows");
@@ -125,7 +125,7 @@ fn an_overlay_shows_changes_and_leaves_the_directory_as_it_is() {
 
 #[test]
 fn a_read_beyond_the_end_fails() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         let file = disk.open("a", true).expect("made");
         file.write_at(0, b"abc").expect("written");
         for offset in [1, 3, 100] {
@@ -137,7 +137,7 @@ fn a_read_beyond_the_end_fails() {
 
 #[test]
 fn a_missing_file_is_not_found_and_can_be_removed() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         let missing = disk.open("a", false).map(drop).map_err(|error| error.kind());
         assert_eq!(missing, Err(ErrorKind::NotFound));
         assert_eq!(disk.rename("a", "b").map_err(|error| error.kind()), Err(ErrorKind::NotFound));
@@ -148,7 +148,7 @@ fn a_missing_file_is_not_found_and_can_be_removed() {
 
 #[test]
 fn a_list_names_the_files_of_one_directory_in_order() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         for path in ["b", "a", "d/z", "d/y"] {
             disk.open(path, true).expect("made");
         }
@@ -163,7 +163,7 @@ fn a_list_names_the_files_of_one_directory_in_order() {
 
 #[test]
 fn a_rename_replaces_a_file_and_keeps_open_handles() {
-    over_all(|disk| {
+    for_each_disk(|disk| {
         let (old, new) = (disk.open("a", true).expect("made"), disk.open("a.next", true).expect("made"));
         old.write_at(0, b"old").expect("written");
         new.write_at(0, b"new").expect("written");
@@ -189,10 +189,10 @@ fn two_functions_run_and_both_return_their_results() {
 #[test]
 fn an_etcd_and_a_node_beside_it_exclude_each_other() {
     let dir = tempfile::tempdir().expect("a directory");
-    let table = dir.path().join("member/snap/db");
-    std::fs::create_dir_all(table.parent().expect("a directory")).expect("made");
-    let running = std::fs::File::create(&table).expect("made");
-    running.try_lock().expect("etcd locks its table");
+    let database = dir.path().join("member/snap/db");
+    std::fs::create_dir_all(database.parent().expect("a directory")).expect("made");
+    let running = std::fs::File::create(&database).expect("made");
+    running.try_lock().expect("etcd locks its database");
     let refused = OverlayDisk::of_etcd(dir.path(), dir.path()).map(drop).expect_err("etcd runs");
     assert_eq!(refused.kind(), ErrorKind::ResourceBusy);
     running.unlock().expect("etcd has ended");

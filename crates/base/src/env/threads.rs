@@ -8,7 +8,7 @@
 //!
 //! In a simulation, and with `--serving-threads 0`, one thread does both.
 //!
-//! Requests go through queues from one kind to the other. Answers return in batches ([`Answers`]): waking
+//! Requests go through queues from one kind to the other. Responses return in batches ([`Answers`]), because waking
 //! another thread is a system call, and a batch wakes it only once.
 
 use std::future::Future;
@@ -27,18 +27,18 @@ pub struct Threads(Option<Arc<Runtimes>>);
 
 struct Runtimes {
     core: Handle,
-    serving: Vec<Serving>,
+    serving: Vec<ServingThread>,
     /// The number of connections that serving threads have received.
     connections: AtomicUsize,
 }
 
 /// A serving thread. It ends when this value is dropped.
-struct Serving {
+struct ServingThread {
     runtime: Handle,
     _running: oneshot::Sender<()>,
 }
 
-impl Serving {
+impl ServingThread {
     fn start(number: usize) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
@@ -63,7 +63,7 @@ impl Threads {
         if serving == 0 {
             return Ok(Self::default());
         }
-        let serving = (0..serving).map(Serving::start).collect::<io::Result<_>>()?;
+        let serving = (0..serving).map(ServingThread::start).collect::<io::Result<_>>()?;
         let connections = AtomicUsize::new(0);
         Ok(Self(Some(Arc::new(Runtimes { core: Handle::current(), serving, connections }))))
     }
@@ -73,7 +73,7 @@ impl Threads {
         self.0.as_ref().map_or_else(Handle::current, |runtimes| runtimes.core.clone())
     }
 
-    /// The runtime of the next serving thread, in rotation.
+    /// The runtime of the next serving thread, chosen round-robin.
     pub fn next_serving(&self) -> Handle {
         let Some(Runtimes { serving, connections, .. }) = self.0.as_deref() else { return Handle::current() };
         let turn = connections.fetch_add(1, Ordering::Relaxed);
@@ -93,26 +93,26 @@ pub async fn run_on<T: Send + 'static>(
     tasks.join_next().await.ok_or_else(ended)?.map_err(io::Error::other)
 }
 
-/// The receiver of an answer. The task that waits may run on another thread.
+/// Sends a response to a waiting task, which may run on another thread.
 pub struct AnswerSender<T> {
     runtime: Handle,
     answer: oneshot::Sender<T>,
 }
 
-/// Creates an asker. The task that waits must call this function.
+/// Creates a channel for one response. The task that waits must call this function, which records its runtime.
 pub fn answer_channel<T>() -> (AnswerSender<T>, oneshot::Receiver<T>) {
     let (answer, answered) = oneshot::channel();
     (AnswerSender { runtime: Handle::current(), answer }, answered)
 }
 
 impl<T: Send + 'static> AnswerSender<T> {
-    /// Sends a single answer. The receiver may have given up.
+    /// Sends a single response. The receiver may have given up.
     pub fn answer(self, answer: T) {
         let _ = self.answer.send(answer);
     }
 }
 
-/// Answers that are sent together.
+/// A batch of responses that are sent together.
 pub struct Answers<T>(Vec<ThreadAnswers<T>>);
 
 struct ThreadAnswers<T> {
@@ -135,11 +135,11 @@ impl<T: Send + 'static> Answers<T> {
         }
     }
 
-    /// Sends all answers, and wakes each thread once.
+    /// Sends all responses, and wakes each thread once.
     pub fn send(self) {
         let here = Handle::current().id();
         for thread in self.0 {
-            // A single answer wakes its thread once in any case.
+            // A single response wakes its thread once in any case.
             if thread.runtime.id() == here || thread.answers.len() == 1 {
                 thread.deliver();
             } else {
@@ -163,7 +163,7 @@ pub fn block_for(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Keeps this thread busy for this time, and lets no other task run. Only the laboratory uses it.
+/// Spins for this duration, so that no other task on this thread can run. Only the lab uses it.
 pub fn compute_for(time: Duration) {
     let began = std::time::Instant::now();
     while began.elapsed() < time {

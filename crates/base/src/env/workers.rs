@@ -114,19 +114,19 @@ impl Workers {
         result.await.map_err(|_| ended(name))
     }
 
-    /// Runs a job as [`Workers::run`] does, but with low priority. If other work wants the processor, the job
-    /// gets about a tenth of it.
+    /// Runs a job as [`Workers::run`] does, but with low priority. If other work competes for the CPU, the job gets
+    /// about a tenth of it.
     pub async fn run_in_background<T: Send + 'static>(
         &self,
         name: &str,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let workers = self.clone();
-        let behind = move || {
+        let low_priority_job = move || {
             workers.lower_priority();
             job()
         };
-        self.run(name, behind).await
+        self.run(name, low_priority_job).await
     }
 
     /// Like [`Workers::steps`], but with low priority.
@@ -135,9 +135,9 @@ impl Workers {
         name: &'static str,
         mut step: impl FnMut() -> T + Send + 'static,
     ) -> Steps<T> {
-        let (workers, mut is_behind) = (self.clone(), false);
+        let (workers, mut is_lowered) = (self.clone(), false);
         self.steps(name, move || {
-            if !std::mem::replace(&mut is_behind, true) {
+            if !std::mem::replace(&mut is_lowered, true) {
                 workers.lower_priority();
             }
             step()
@@ -169,7 +169,7 @@ impl Workers {
         }
     }
 
-    /// Makes items on a separate thread, if possible, while this thread uses them. Ends when `make` ends or
+    /// Produces items on a separate thread, if possible, while this thread consumes them. Ends when `make` ends or
     /// either side fails.
     pub fn pipe<T: Send, A: Send>(
         &self,
@@ -186,8 +186,8 @@ impl Workers {
         used.and(made)
     }
 
-    /// Makes the items in advance, on a separate thread if possible. If that thread fails, the last item is
-    /// an error. `items` is dropped before the returned iterator ends.
+    /// Prefetches the items, on a separate thread if possible. If that thread fails, the last item is an error. `items`
+    /// is dropped before the returned iterator ends.
     pub fn ahead<T: Send + 'static>(
         &self,
         name: &'static str,

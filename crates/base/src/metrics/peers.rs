@@ -63,7 +63,7 @@ impl Default for Peers {
 }
 
 impl Peers {
-    /// `id` is the id of the member.
+    /// The metrics of the member with this id.
     pub fn member(&self, id: String) -> PeerMetrics {
         let to = ToLabels { To: id.clone() };
         PeerMetrics {

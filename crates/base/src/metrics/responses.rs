@@ -18,7 +18,7 @@ struct StatusLabels {
     status: u16,
 }
 
-/// The verdict on the node that a response gives.
+/// The outcome of a response, as evidence of the node's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// The node has done its job, even if a key was missing or a condition did not hold.

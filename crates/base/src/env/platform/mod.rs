@@ -1,10 +1,10 @@
-//! Everything that differs between operating systems. No other module of the program asks where it runs.
+//! Everything that differs between operating systems. No other module has platform-specific code.
 //!
 //! There are two implementations of the same functions. `linux` uses `/proc`, `O_DIRECT` and control groups.
 //! [`portable`] works on any Unix, and is what macOS uses. It is compiled on Linux, too, where the same tests run
 //! against both. Callers use the one that this module exports, for example `platform::usage(pid)`.
 //!
-//! A function returns `None` if the platform lacks a feature, and its caller then takes a slower way. That never
+//! A function returns `None` if the platform lacks a feature, and its caller then takes a slower path. That never
 //! costs durability: without direct writes, the log writes to the page cache and calls `sync_data`, which is
 //! `fcntl(F_FULLFSYNC)` on macOS. `O_DSYNC` would not do there, because it leaves the data in the drive's cache.
 

@@ -55,9 +55,10 @@ pub fn tcp_segments() -> Option<Segments> {
     None
 }
 
-/// Like all facts about a process, this is `None` if the process has ended or the system does not tell.
+/// The resource usage of a process. Like the other queries, it returns `None` if the process has ended or the system
+/// does not report it.
 pub fn usage(pid: u32) -> Option<Usage> {
-    inspect(pid, facts().with_memory().with_cpu(), |process| Usage {
+    inspect(pid, refresh_kind().with_memory().with_cpu(), |process| Usage {
         resident_bytes: process.memory(),
         virtual_bytes: process.virtual_memory(),
         cpu_time: Duration::from_millis(process.accumulated_cpu_time()),
@@ -67,26 +68,26 @@ pub fn usage(pid: u32) -> Option<Usage> {
 
 /// The number of files and sockets that a process has open.
 pub fn open_files(pid: u32) -> Option<usize> {
-    inspect(pid, facts(), Process::open_files)?
+    inspect(pid, refresh_kind(), Process::open_files)?
 }
 
 /// The bytes that a process has written to disk since it started.
 pub fn written_bytes(pid: u32) -> Option<u64> {
-    inspect(pid, facts().with_disk_usage(), |process| process.disk_usage().total_written_bytes)
+    inspect(pid, refresh_kind().with_disk_usage(), |process| process.disk_usage().total_written_bytes)
 }
 
 /// Whether a signal such as SIGSTOP has stopped a process.
 pub fn is_stopped(pid: u32) -> Option<bool> {
-    inspect(pid, facts(), |process| process.status() == ProcessStatus::Stop)
+    inspect(pid, refresh_kind(), |process| process.status() == ProcessStatus::Stop)
 }
 
-/// The processes that have this text in their environment, as far as this user may read it.
+/// The processes that have this string in their environment, as far as this user may read it.
 pub fn processes_with(mark: &str) -> Vec<u32> {
     let Ok(mut system) = System::new() else { return Vec::new() };
     system.refresh_processes_specifics(
         ProcessesToUpdate::All,
         true,
-        facts().with_environ(UpdateKind::Always),
+        refresh_kind().with_environ(UpdateKind::Always),
     );
     let is_marked = |process: &&Process| {
         process.environ().iter().any(|variable| variable.to_string_lossy().contains(mark))
@@ -102,13 +103,13 @@ pub fn ignores_hangup() -> bool {
     shell.status().is_ok_and(|status| status.success())
 }
 
-/// Only the facts that every look at a process brings. Threads do not count as processes.
-fn facts() -> ProcessRefreshKind {
+/// Requests only the fields that every refresh includes. Threads do not count as processes.
+fn refresh_kind() -> ProcessRefreshKind {
     ProcessRefreshKind::nothing().without_tasks()
 }
 
-fn inspect<T>(pid: u32, facts: ProcessRefreshKind, read: impl FnOnce(&Process) -> T) -> Option<T> {
+fn inspect<T>(pid: u32, refresh_kind: ProcessRefreshKind, read: impl FnOnce(&Process) -> T) -> Option<T> {
     let (mut system, pid) = (System::new().ok()?, Pid::from_u32(pid));
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), true, facts);
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), true, refresh_kind);
     system.process(pid).map(read)
 }

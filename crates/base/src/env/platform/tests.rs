@@ -7,15 +7,15 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Only a test that fails waits so long.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Makes `ignores_hangup_only_under_nohup` the child of itself.
+/// Only a failing test reaches this timeout.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Set when `ignores_hangup_only_under_nohup` runs itself as a child process.
 const UNDER_NOHUP: &str = "BELLWETHER_TEST_UNDER_NOHUP";
 
 /// A shell that waits for the end of its input. It is killed when this is dropped, also if it is stopped.
-struct Waiting(Child);
+struct IdleShell(Child);
 
-impl Waiting {
+impl IdleShell {
     fn start(mark: &str) -> Self {
         let mut shell = Command::new("sh");
         shell.args(["-c", "echo; read line"]).env("MARK", mark).process_group(0);
@@ -25,7 +25,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for IdleShell {
     fn drop(&mut self) {
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
@@ -33,9 +33,9 @@ impl Drop for Waiting {
 
 #[track_caller]
 fn eventually(condition: impl Fn() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < until, "not within {PATIENCE:?}");
+        assert!(Instant::now() < until, "not within {WAIT_TIMEOUT:?}");
     }
 }
 
@@ -59,7 +59,7 @@ macro_rules! suite {
             #[test]
             fn another_process_is_seen_until_it_ends() {
                 let mark = format!("{}-{}", module_path!(), std::process::id());
-                let child = Waiting::start(&mark);
+                let child = IdleShell::start(&mark);
                 let pid = child.0.id();
                 assert_eq!(platform::processes_with(&mark), [pid]);
                 assert!(platform::open_files(pid).is_some_and(|files| files >= 3));
@@ -107,7 +107,7 @@ suite!(portable, crate::env::platform::portable);
 /// The portable numbers are in the same units as the native ones.
 #[test]
 fn both_implementations_measure_the_same() {
-    let child = Waiting::start("");
+    let child = IdleShell::start("");
     let pid = child.0.id();
     eventually(|| {
         let [native, portable] =

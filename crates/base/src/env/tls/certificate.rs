@@ -16,9 +16,9 @@ pub struct Certificate {
     pub common_name: Option<Arc<str>>,
     /// The hosts for which the certificate was issued.
     hosts: Vec<String>,
-    /// True if a member has shown the certificate, and false for a client.
+    /// True if a member has presented the certificate, and false for a client.
     pub is_member: bool,
-    /// The certificate itself, followed by those between it and its CA.
+    /// The certificate itself, followed by its intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
     pub shown_at: UnixTime,
 }

@@ -1,4 +1,4 @@
-//! The checked settings of TLS.
+//! The validated TLS settings.
 
 use std::path::PathBuf;
 
@@ -11,8 +11,7 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// The certificate that this node shows to one kind of connections, and the certificates that it accepts
-/// there.
+/// The certificate that this node presents on one kind of connection, and the certificates that it accepts there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificates {
     pub cert: PathBuf,

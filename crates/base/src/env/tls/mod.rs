@@ -1,7 +1,7 @@
 //! TLS on the node's only port, for clients and between members.
 //!
-//! A member names a protocol of its own in its first message (ALPN). The accepting node then shows another
-//! certificate than to a client, and requires a certificate of another CA. Members speak only TLS 1.3.
+//! A member announces a dedicated protocol in its ClientHello (ALPN). The accepting node then presents its peer
+//! certificate instead of the one for clients, and verifies against the peer CA. Members use only TLS 1.3.
 //!
 //! [`setup`] turns the files into what rustls needs, and reads them again when they change ([`FromFiles`]).
 //! New connections then use the new certificate. Existing connections continue, unless the certificate of the
@@ -38,13 +38,13 @@ pub use validity::{Renewal, Validity};
 
 /// The first byte of a connection that speaks TLS: a record with a handshake (RFC 8446, section 5.1).
 pub const FIRST_BYTE: u8 = 22;
-/// The protocol that members name.
+/// The ALPN protocol that members announce.
 const MEMBER_PROTOCOL: &[u8] = b"bellwether/1";
 /// The label of the value to which a member's proof is bound (RFC 8446, section 7.5).
 const EXPORTER: &[u8] = b"EXPORTER-bellwether-member";
 
-/// A value that only the two ends of one connection know. An attacker in between has two connections with
-/// different values.
+/// The channel binding: a value that only the two ends of one connection know. A man in the middle has two connections
+/// with different values.
 pub type Binding = [u8; 32];
 
 /// The other end of a connection, as the accepting side knows it.
@@ -130,7 +130,7 @@ impl Tls {
         self.setup.now().dates().ends.clone()
     }
 
-    /// Has the files read again within a second, even if they look unchanged.
+    /// Reloads the files within a second, even if they look unchanged.
     pub fn reload(&self) {
         self.setup.reload();
     }

@@ -30,8 +30,8 @@ const HASHES: [&str; 3] = ["", "_SHA256", "_SHA384"];
 
 /// The content of all files, read at the same time.
 pub struct Setup {
-    clients: Option<Accepting>,
-    members: Accepting,
+    clients: Option<AcceptorSetup>,
+    members: AcceptorSetup,
     connecting: Arc<ClientConfig>,
     dates: Dates,
     warnings: Vec<String>,
@@ -47,7 +47,7 @@ pub struct Dates {
 }
 
 /// The configuration for accepting one kind of connections.
-struct Accepting {
+struct AcceptorSetup {
     config: Arc<ServerConfig>,
     verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -94,7 +94,7 @@ impl Setup {
         self.side(is_member).map(|side| &side.config)
     }
 
-    fn side(&self, is_member: bool) -> Option<&Accepting> {
+    fn side(&self, is_member: bool) -> Option<&AcceptorSetup> {
         if is_member { Some(&self.members) } else { self.clients.as_ref() }
     }
 
@@ -110,7 +110,7 @@ impl Setup {
         &self.warnings
     }
 
-    /// Whether this node trusts the certificate, judged at the time when it was shown. So a connection stays
+    /// Whether this node trusts the certificate, evaluated at the time when it was presented. So a connection stays
     /// open when its certificate expires.
     pub fn trusts(&self, certificate: &Certificate) -> bool {
         let (Some(side), Some((own, between))) =
@@ -125,7 +125,7 @@ impl Setup {
 impl SideFiles {
     fn read(files: &Certificates, dates: &mut Dates) -> Result<Self, String> {
         let chain: Vec<CertificateDer<'_>> = all_in(&files.cert)?;
-        dates.ends.push((own_name(&files.cert), first_end(&files.cert, &chain)?));
+        dates.ends.push((base_name(&files.cert), earliest_expiry(&files.cert, &chain)?));
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| match error {
             pem::Error::NoItemsFound => cannot_use(&files.key, DECRYPT_THE_KEY),
             error => cannot_use(&files.key, error),
@@ -135,7 +135,7 @@ impl SideFiles {
             None => None,
             Some(file) => {
                 let trusted: Vec<CertificateDer<'_>> = all_in(file)?;
-                dates.ends.push((own_name(file), first_end(file, &trusted)?));
+                dates.ends.push((base_name(file), earliest_expiry(file, &trusted)?));
                 let revoked = files.crl.as_deref().map(|file| lists_in(file, dates)).transpose()?;
                 let verifier = Verifier::new(trusted, revoked.unwrap_or_default(), &provider);
                 Some(Arc::new(verifier.map_err(|why| cannot_use(files.crl.as_ref().unwrap_or(file), why))?))
@@ -153,7 +153,8 @@ impl SideFiles {
         (!names_hosts(self.chain.first()?)).then(warning)
     }
 
-    /// Why members that trust the same CAs as this one will refuse its certificate, if that is how it was made.
+    /// Explains why members that trust the same CAs as this one will refuse its certificate, if the cause is how it was
+    /// issued.
     fn refusal_by_members(&self, file: &Path) -> Option<String> {
         let (verifier, (own, between)) = (self.verifier.as_ref()?, self.chain.split_first()?);
         let warning = verifier.verify_client_cert(own, between, UnixTime::now()).err().and_then(|why| {
@@ -168,7 +169,7 @@ impl SideFiles {
         provider: Arc<CryptoProvider>,
         versions: &[&'static SupportedProtocolVersion],
         protocols: &[&[u8]],
-    ) -> Result<Accepting, String> {
+    ) -> Result<AcceptorSetup, String> {
         let verifier: Arc<dyn ClientCertVerifier> = match &self.verifier {
             Some(verifier) => verifier.clone(),
             None => WebPkiClientVerifier::no_client_auth(),
@@ -177,7 +178,7 @@ impl SideFiles {
         let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier.clone());
         let mut config = config.with_cert_resolver(self.identity.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(Accepting { config: Arc::new(config), verifier })
+        Ok(AcceptorSetup { config: Arc::new(config), verifier })
     }
 
     /// The configuration for connecting to another member.
@@ -228,21 +229,21 @@ fn lists_in(file: &Path, dates: &mut Dates) -> Result<Vec<CertificateRevocationL
     let content = fs::read(file).map_err(|error| cannot_use(file, error))?;
     let lists = if content.first() == Some(&DER_SEQUENCE) { vec![content.into()] } else { all_in(file)? };
     let next = lists.iter().filter_map(certificate::next_update_of).min();
-    dates.next_updates.extend(next.map(|next| (own_name(file), next)));
+    dates.next_updates.extend(next.map(|next| (base_name(file), next)));
     Ok(lists)
 }
 
 /// The name without its directory, which readers of the metrics should not learn.
-fn own_name(file: &Path) -> String {
+fn base_name(file: &Path) -> String {
     file.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// The time at which the first certificate in a file expires, in seconds since 1970.
 pub fn end_of(file: &Path) -> Result<i64, String> {
-    Ok(first_end(file, &all_in::<CertificateDer<'_>>(file)?)?.not_after)
+    Ok(earliest_expiry(file, &all_in::<CertificateDer<'_>>(file)?)?.not_after)
 }
 
-fn first_end(file: &Path, certificates: &[CertificateDer<'_>]) -> Result<Validity, String> {
+fn earliest_expiry(file: &Path, certificates: &[CertificateDer<'_>]) -> Result<Validity, String> {
     let ends = certificates.iter().map(certificate::validity_of).collect::<Result<Vec<_>, _>>();
     Ok(ends
         .map_err(|why| cannot_use(file, why))?

@@ -1,11 +1,11 @@
-//! When a certificate is valid, and when it is time to replace it.
+//! The validity period of a certificate, and the time at which it is due for renewal.
 
 pub(super) const DAY_SECONDS: i64 = 24 * 60 * 60;
-/// A renewal by hand takes time.
+/// The warning comes this early, because a manual renewal takes time.
 const DUE_SECONDS: i64 = 30 * DAY_SECONDS;
 const URGENT_SECONDS: i64 = 7 * DAY_SECONDS;
 
-/// In seconds since 1970.
+/// The validity period of a certificate, in seconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Validity {
     pub not_before: i64,
