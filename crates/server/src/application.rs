@@ -57,10 +57,10 @@ async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Respons
 }
 
 /// The application of all addresses for clients or members. Its services exist once the node has read its data.
-/// The token dismisses the clients.
-pub struct Everything(pub Arc<OnceLock<Services>>, pub CancellationToken);
+/// Cancelling the token closes the connections of clients.
+pub struct MainApplication(pub Arc<OnceLock<Services>>, pub CancellationToken);
 
-/// The way that a client's request takes.
+/// The handler to which a client's request is routed.
 enum Destination {
     Refused(Response<Body>),
     /// A request that names another member.
@@ -72,7 +72,7 @@ enum Destination {
     Router(axum::Router, Arc<Remote>),
 }
 
-impl Everything {
+impl MainApplication {
     fn classify<B>(&self, request: &Request<B>, remote: &Arc<Remote>) -> Destination {
         if remote.audience == Audience::Members && !is_on_peer_port(request.uri().path()) {
             return Destination::Refused(bellwether_http::only_members());
@@ -95,7 +95,7 @@ impl Everything {
     }
 }
 
-impl Application for Everything {
+impl Application for MainApplication {
     fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
@@ -105,7 +105,7 @@ impl Application for Everything {
         async move {
             match destination {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),
-                // On the heap, because otherwise every request would carry the state of a relay.
+                // Boxed, because otherwise the future of every request would carry the state of a relay.
                 Destination::Member(api, member) => {
                     Box::pin(api.relay(member, request)).await.map(ReplyBody::from)
                 }
@@ -120,7 +120,8 @@ impl Application for Everything {
         routes::life(path)
     }
 
-    /// A supervisor must not take a full node for a dead one, and `doctor` must be able to say that it is full.
+    /// A supervisor must not mistake a node at its connection limit for a dead one, and `doctor` must be able to report
+    /// it.
     fn is_for_operators(&self, path: &str) -> bool {
         // Every request comes here, and most are for a key.
         let is_frequent = path.starts_with(KEY_PREFIX) || path.starts_with("/etcdserverpb.");
@@ -131,7 +132,7 @@ impl Application for Everything {
         awaits_revision(query)
     }
 
-    fn dismissal(&self) -> Option<&CancellationToken> {
+    fn client_shutdown(&self) -> Option<&CancellationToken> {
         Some(&self.1)
     }
 

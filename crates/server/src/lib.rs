@@ -1,4 +1,4 @@
-//! One running server: its sockets, and the way from a socket to a protocol.
+//! One running server: its sockets, and the path from a socket to a protocol.
 //!
 //! Clients and members share one port, so a cluster needs one address for each node. A request takes three steps here:
 //!

@@ -17,9 +17,9 @@ const PEER_CALLS: &[Call] = &[
     call(
         "bellwether.peer.v1.Peer/CheckStart",
         &[],
-        member(Life::Bounded, "asks whether a start would be accepted"),
+        member(Life::Bounded, "asks whether a boot would be accepted"),
     ),
-    call("bellwether.peer.v1.Peer/Register", &[], member(Life::Bounded, "a member reports its start")),
+    call("bellwether.peer.v1.Peer/Register", &[], member(Life::Bounded, "a member reports its boot")),
     call("bellwether.peer.v1.Peer/Append", &[], member(Life::Client, "log entries, in order")),
     call(
         "bellwether.peer.v1.Peer/Ask",
@@ -41,7 +41,7 @@ const PEER_CALLS: &[Call] = &[
     call(
         "bellwether.peer.v1.Peer/FetchSnapshot",
         &[],
-        member(Life::Client, "asks for a snapshot, to repair a damaged table"),
+        member(Life::Client, "asks for a snapshot, to repair a corrupt database"),
     ),
     call("bellwether.peer.v1.Peer/StateHash", &[], member(Life::Bounded, "compares the data of two members")),
     call(
@@ -71,8 +71,8 @@ pub fn unknown_call(path: &str) -> Status {
     calls::unknown_call(CALLS, path)
 }
 
-/// How long a request to this path may last. The server calls this function for every request, and does not
-/// tell the method: a path where one method may wait gives that time to all. The others end by themselves.
+/// How long a request to this path may last. The server calls this function for every request, without the HTTP method,
+/// so all methods of a path get the longest class among them. Those that do not wait end by themselves.
 pub fn life(path: &str) -> Life {
     if path.starts_with(KEY_PREFIX) {
         return Life::Bounded;
@@ -115,7 +115,7 @@ mod tests {
 
     /// With a large store, each of these requests may take longer than any deadline.
     #[test]
-    fn what_moves_all_data_has_no_deadline() {
+    fn a_bulk_transfer_has_no_deadline() {
         for path in [
             "/v1/snapshot",
             "/v3/maintenance/snapshot",

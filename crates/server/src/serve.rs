@@ -2,7 +2,8 @@
 //!
 //! [`run`] is the process. [`run_in`] does the same in any world, and simulations call it. Both can be called
 //! again, because everything that they start ends with them. The node runs on the calling thread, which is
-//! the core. The listeners and the connections of clients run on the serving threads ([`bellwether_base::env::threads`]).
+//! the core. The listeners and the connections of clients run on the serving threads
+//! ([`bellwether_base::env::threads`]).
 //!
 //! The ports open first ([`Ports`]), and then the node reads its data. With a large store that takes minutes,
 //! in which health checks are answered already: a supervisor must not take the node for a dead one.
@@ -27,7 +28,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use crate::application::{Everything, Probes, Services};
+use crate::application::{MainApplication, Probes, Services};
 use crate::transport::{self, BoundListener, ListenerSettings, TlsMode};
 use bellwether_api::limits::{Limits, PROBE_CONNECTIONS, RESERVED_CONNECTIONS};
 use bellwether_base::env::net::{Audience, Listener, bind_file};
@@ -43,15 +44,16 @@ pub use self::credentials::{certificate_warnings, check_files};
 pub use self::stateful_set::{RestorePlan, RestoreRecord, plan_restore};
 use self::systemd::Notifier;
 
-/// Files that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
-/// each opened twice), the table, a snapshot, connections to peers, and room for more segments.
-const FILES_KEPT: usize = 256;
+/// File descriptors that a node needs in addition to its clients' connections: log segments (17 with the default sizes,
+/// each opened twice), the database, a snapshot, connections to peers, and room for more segments.
+const RESERVED_FILES: usize = 256;
 /// The minimum of connections for clients, however few files the process may open.
 const MIN_CONNECTIONS: usize = 16;
-/// The time that a stopping node without a leader, or with a damaged table, gives the requests that it can still answer.
-const LAST_REPLIES: Duration = Duration::from_millis(500);
+/// The time that a stopping node without a leader, or with a corrupt database, gives the requests that it can still
+/// answer.
+const REPLY_GRACE: Duration = Duration::from_millis(500);
 /// The time in which clients finish their requests, before a node that leaves its cluster refuses writes.
-const LAST_REQUESTS: Duration = Duration::from_millis(500);
+const REQUEST_GRACE: Duration = Duration::from_millis(500);
 /// A stop usually takes a fraction of a second, and container engines wait for ten.
 const SLOW_STOP: Duration = Duration::from_secs(3);
 
@@ -75,7 +77,7 @@ pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
 fn fit_connections(config: &mut Config) {
     let limit = open_files::raise_limit();
     let probes = config.listeners.probes.len() * PROBE_CONNECTIONS;
-    let kept = FILES_KEPT + RESERVED_CONNECTIONS + probes;
+    let kept = RESERVED_FILES + RESERVED_CONNECTIONS + probes;
     let spare = limit.saturating_sub(kept).max(MIN_CONNECTIONS);
     if spare < config.max_connections {
         tracing::warn!(
@@ -106,14 +108,14 @@ async fn run_notifying(
         let (metrics, servers) = (ports.metrics.clone(), ports.servers.clone());
         let opening = async {
             stateful_set::prepare(&mut config, world.disk.as_ref()).await?;
-            introduce(&config);
+            log_startup(&config);
             take_over(&config, &world).await?;
             anyhow::Ok(Node::open_or_repair(config.clone(), world.clone(), metrics).await?)
         };
         let node = tokio::select! { biased;
             node = opening => node?,
             never = notifier.keep_extending() => never,
-            // The directory is as after a crash, which every start can deal with.
+            // The directory is left as after a crash, from which every boot can recover.
             () = stop.as_mut() => {
                 tracing::info!("Stopped");
                 return Ok(());
@@ -141,7 +143,7 @@ struct Ports {
     metrics: Arc<Metrics>,
     serving: AbortOnDropHandle<io::Result<()>>,
     /// Closes the connections of clients after their current requests.
-    dismiss: CancellationToken,
+    client_shutdown: CancellationToken,
     /// Closes the ports for clients and members when it is dropped.
     close: oneshot::Sender<()>,
     /// The servers of `LISTEN_METRICS_URLS`, which answer until the very end.
@@ -182,18 +184,18 @@ impl Ports {
         }
         let services = Arc::<OnceLock<Services>>::default();
         let metrics = Arc::<Metrics>::default();
-        let dismiss = CancellationToken::new();
+        let client_shutdown = CancellationToken::new();
         let (close, closed) = oneshot::channel::<()>();
         let until_closed = async {
             // The sender was dropped or has sent, which both mean that the server must close.
             let _ = closed.await;
         };
         // h2 forgets reset streams by the real clock, on which a simulated history must not depend.
-        let reset_memory = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
+        let reset_stream_duration = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
         let serving = transport::serve(
             listeners,
-            Everything(services.clone(), dismiss.clone()),
-            Limits { reset_memory, ..Limits::from(&config) },
+            MainApplication(services.clone(), client_shutdown.clone()),
+            Limits { reset_stream_duration, ..Limits::from(&config) },
             metrics.clone(),
             threads.clone(),
             security.clone(),
@@ -216,7 +218,7 @@ impl Ports {
             probed.push(AbortOnDropHandle::new(servers.spawn_on(serving, accepting)));
         }
         servers.close();
-        Ok((Self { services, metrics, serving, dismiss, close, probed, servers }, config))
+        Ok((Self { services, metrics, serving, client_shutdown, close, probed, servers }, config))
     }
 }
 
@@ -225,7 +227,7 @@ enum End {
     StartAfresh,
 }
 
-/// Binds a port on the thread that will accept its connections. `setting` chooses the port.
+/// Binds a port on the thread that will accept its connections. `setting` names the port's setting in errors.
 async fn bind(
     world: &World,
     accepting: &Handle,
@@ -243,7 +245,7 @@ async fn bind(
     })
 }
 
-/// Listens on one of the additional addresses, which `setting` has.
+/// Listens on one of the additional addresses. `setting` names its setting in errors.
 async fn listen(
     world: &World,
     accepting: &Handle,
@@ -263,7 +265,7 @@ async fn listen(
 }
 
 /// Logs the first lines, as in the course chapter.
-fn introduce(config: &Config) {
+fn log_startup(config: &Config) {
     tracing::info!("Store Node listening on port {}", config.port);
     let peers = if config.peers.is_empty() { "none".to_owned() } else { config.peers.join(", ") };
     tracing::info!("Peers: {peers}");
@@ -300,7 +302,7 @@ async fn run_once(
     stop: impl Future<Output = ()>,
     notifier: &Notifier,
 ) -> anyhow::Result<End> {
-    let Ports { services, metrics, serving, dismiss, close, probed: _probed, .. } = ports;
+    let Ports { services, metrics, serving, client_shutdown, close, probed: _probed, .. } = ports;
     // These ports belong to this node alone, so their services are set only here.
     let _ = services.set(Services::of(node));
     let World { security, workers, .. } = world;
@@ -323,7 +325,7 @@ async fn run_once(
             End::Stopped
         }
     };
-    // The core may be the thread that waits for the disk.
+    // Runs on a serving thread, because the core may be the thread that is blocked on the disk.
     let _explaining =
         AbortOnDropHandle::new(world.threads.next_serving().spawn(explain_slow_stop(node.clone())));
     let draining = async {
@@ -333,8 +335,8 @@ async fn run_once(
         };
         // A node that leaves must go on answering members, but can do nothing for clients once it is removed.
         if departure.is_some() {
-            dismiss.cancel();
-            tokio::time::sleep(LAST_REQUESTS).await;
+            client_shutdown.cancel();
+            tokio::time::sleep(REQUEST_GRACE).await;
         }
         node.drain().await;
         if let Some(departure) = departure {
@@ -344,8 +346,8 @@ async fn run_once(
         tokio::select! { biased;
             served = serving => served,
             // The ports stay closed until the next start, so no slow client may delay a repair.
-            () = tokio::time::sleep(LAST_REPLIES), if matches!(end, End::StartAfresh) => Ok(()),
-            () = async { node.leaderless().await; tokio::time::sleep(LAST_REPLIES).await } => {
+            () = tokio::time::sleep(REPLY_GRACE), if matches!(end, End::StartAfresh) => Ok(()),
+            () = async { node.leaderless().await; tokio::time::sleep(REPLY_GRACE).await } => {
                 // For example, all nodes stop at once.
                 tracing::warn!("Closing connections: there is no leader who could answer the last requests");
                 Ok(())
@@ -364,7 +366,7 @@ async fn run_once(
     Ok(end)
 }
 
-/// Says again and again what a stop waits for, if that is the disk.
+/// Logs a warning periodically while a stalled disk delays the shutdown.
 async fn explain_slow_stop(node: Node) {
     loop {
         tokio::time::sleep(SLOW_STOP).await;
@@ -382,7 +384,8 @@ async fn explain_slow_stop(node: Node) {
 #[error("{0}")]
 pub struct OnlyDirectoryLost(String);
 
-/// `wanted` is the end for a node that could start again. A node that was told to stop does not.
+/// Maps a node's exit to the server's. `wanted` applies if the node could restart, so one that was told to stop does
+/// not.
 fn ended(exit: Exit, wanted: End) -> anyhow::Result<End> {
     match exit {
         Exit::StartAfresh => Ok(wanted),

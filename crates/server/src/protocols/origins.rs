@@ -70,7 +70,7 @@ fn is_for_own_pages<B>(request: &Request<B>) -> bool {
     }
     let path = request.uri().path();
     match calls::find_json(path) {
-        // A preflight only asks. The request that follows it is judged on its own.
+        // A preflight changes nothing. The request that follows it is checked separately.
         Some(_) if request.method() == Method::OPTIONS => false,
         Some(call) => !matches!(call.terms.right, Right::None | Right::Read),
         None => !request.method().is_safe() || path == Route::Events.surface().path,

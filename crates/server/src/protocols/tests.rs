@@ -33,8 +33,8 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/permissions
 /// The marks around the table in the page.
 const BEGIN: &str = "<!-- who may what -->\n";
 const END: &str = "<!-- end -->\n";
-/// Longer than any answer takes, except for a stream that does not end.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Longer than any response takes, except for a stream that does not end.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The callers, which are the columns of the table. `reads`, `writes` and `both` may read, write, or do both
 /// with the keys in [`RANGES`].
@@ -73,7 +73,7 @@ const BODIES: &[(&str, &str)] = &[
 ];
 
 async fn change(session: &Session, change: UserChange) {
-    let options = WriteOptions::committed(PATIENCE);
+    let options = WriteOptions::committed(TIMEOUT);
     session.change_users(change, options).await.expect("changed");
 }
 
@@ -82,7 +82,7 @@ fn password(name: &str) -> String {
 }
 
 /// Adds the users in [`CALLERS`] and turns authentication on.
-async fn ask_everybody(node: &Node) {
+async fn enable_auth(node: &Node) {
     let session = node.session(Caller::Anybody);
     let grants = [
         ("reads", PermissionKind::Read),
@@ -105,7 +105,7 @@ async fn ask_everybody(node: &Node) {
 
 /// Sends a request, and returns the status and the first part of the reply. `None` means that the request
 /// still waits.
-async fn send(router: &Router, caller: &str, asked: &Asked) -> Option<(u16, String)> {
+async fn send(router: &Router, caller: &str, asked: &TestRequest) -> Option<(u16, String)> {
     let mut request = Request::builder().method(&asked.method).uri(&asked.path);
     if let Some(grpc) = asked.grpc {
         request = request.header(header::CONTENT_TYPE, grpc);
@@ -128,12 +128,12 @@ async fn send(router: &Router, caller: &str, asked: &Asked) -> Option<(u16, Stri
         };
         (status, message + &first)
     };
-    tokio::time::timeout(PATIENCE, answer).await.ok()
+    tokio::time::timeout(TIMEOUT, answer).await.ok()
 }
 
 /// Says whether the node lets this caller make the request. A refusal for any reason other than the caller
 /// counts as "yes".
-async fn ask(protocols: &Protocols, caller: &str, asked: &Asked) -> &'static str {
+async fn ask(protocols: &Protocols, caller: &str, asked: &TestRequest) -> &'static str {
     // A request that still waits was accepted.
     let Some((status, text)) = send(&protocols.router, caller, asked).await else { return "yes" };
     // CVE-2021-28235: a page of etcd showed the passwords of other users. Only a backup contains secrets, and
@@ -151,7 +151,7 @@ async fn ask(protocols: &Protocols, caller: &str, asked: &Asked) -> &'static str
     }
 }
 
-struct Asked {
+struct TestRequest {
     method: Method,
     path: String,
     body: Bytes,
@@ -161,12 +161,12 @@ struct Asked {
 
 /// The request for a call, over JSON if the gateway serves the call. Calls between members are left out,
 /// because members identify themselves in another way.
-fn request_of_call(call: &Call) -> Option<Asked> {
+fn request_of_call(call: &Call) -> Option<TestRequest> {
     if call.name.starts_with("bellwether.peer") {
         return None;
     }
     let body = BODIES.iter().find(|(name, _)| call.name.ends_with(name)).map_or("{}", |(_, body)| body);
-    let asked = |path, body, grpc| Asked { method: Method::POST, path, body, grpc };
+    let asked = |path, body, grpc| TestRequest { method: Method::POST, path, body, grpc };
     Some(match call.json.first() {
         Some(path) => asked((*path).to_owned(), body.into(), None),
         None => {
@@ -182,7 +182,7 @@ fn request_of_call(call: &Call) -> Option<Asked> {
     })
 }
 
-fn request_of(surface: &HttpSurface) -> Asked {
+fn request_of(surface: &HttpSurface) -> TestRequest {
     let last = match surface.parameter() {
         None => "",
         Some("key" | "name") if !surface.path.starts_with(LAB_PREFIX) => "a",
@@ -191,12 +191,12 @@ fn request_of(surface: &HttpSurface) -> Asked {
     };
     let (query, body) = surface.route.schema().example;
     let path = format!("{}{last}{query}", surface.prefix());
-    Asked { method: surface.method.clone(), path, body: body.into(), grpc: None }
+    TestRequest { method: surface.method.clone(), path, body: body.into(), grpc: None }
 }
 
-/// Fails if the session demands another right than the tables of routes and calls says. `verdicts` are those of
-/// [`CALLERS`].
-fn check_right(name: &str, right: Right, verdicts: &[&str]) {
+/// Fails if the session enforces a different access level than the tables of routes and calls declare. `verdicts` has
+/// one entry for each of [`CALLERS`].
+fn check_access_level(name: &str, right: Right, verdicts: &[&str]) {
     let is_open = verdicts.first() == Some(&"yes");
     let is_for_root = verdicts.iter().filter(|verdict| **verdict == "yes").count() == 1;
     let agrees = match right {
@@ -211,7 +211,7 @@ fn check_right(name: &str, right: Right, verdicts: &[&str]) {
 async fn everything_served_asks_who_it_is() {
     let node = leading_node().await;
     let protocols = Protocols::new(&node);
-    ask_everybody(&node).await;
+    enable_auth(&node).await;
     let http = HTTP.iter().map(|surface| {
         (format!("{} {}", surface.method, surface.path), surface.terms.right, request_of(surface))
     });
@@ -220,9 +220,10 @@ async fn everything_served_asks_who_it_is() {
         .filter_map(|call| Some((call.name.to_owned(), call.terms.right, request_of_call(call)?)));
     let mut table = format!("| asks for | {} |\n|---|---|---|---|---|---|---|\n", CALLERS.join(" | "));
     for (name, right, asked) in http.chain(calls) {
-        // Only who may read the keys of a lease sees it. So the leases of earlier requests must have ended.
+        // A user sees a lease only with read permission on its keys. So the leases of earlier requests must have
+        // expired.
         if name.ends_with("LeaseLeases") {
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(TIMEOUT).await;
         }
         let mut verdicts = Vec::new();
         for caller in CALLERS {
@@ -234,7 +235,7 @@ async fn everything_served_asks_who_it_is() {
         if verdicts.iter().all(|verdict| *verdict == "not served") {
             continue;
         }
-        check_right(&name, right, &verdicts);
+        check_access_level(&name, right, &verdicts);
         writeln!(table, "| `{name}` | {} |", verdicts.join(" | ")).expect("a string");
     }
     let page = std::fs::read_to_string(PAGE).expect("the page");
@@ -251,15 +252,15 @@ async fn everything_served_asks_who_it_is() {
 async fn a_login_is_enough_to_list_the_alarms() {
     let node = leading_node().await;
     let protocols = Protocols::new(&node);
-    ask_everybody(&node).await;
+    enable_auth(&node).await;
     let path = "/v3/maintenance/alarm".to_owned();
-    let list = Asked { method: Method::POST, path, body: "{}".into(), grpc: None };
+    let list = TestRequest { method: Method::POST, path, body: "{}".into(), grpc: None };
     assert_eq!(ask(&protocols, "nobody", &list).await, "–");
     assert_eq!(ask(&protocols, "user", &list).await, "yes");
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_long_call_needs_a_place_among_the_long_calls() {
+async fn every_long_call_counts_against_the_long_call_limit() {
     let node = leading_node().await;
     let long_calls = LongCalls::default();
     let router = Protocols::limited_by(&node, long_calls.clone()).router;
@@ -279,7 +280,7 @@ async fn every_long_call_needs_a_place_among_the_long_calls() {
 const MAX_STATE_BYTES: usize = 4096;
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_for_a_reply_is_small() {
+async fn the_future_of_a_request_is_small() {
     let protocols = Protocols::new(&leading_node().await);
     let call = Request::post("/etcdserverpb.KV/Put").body(Body::empty()).expect("a request");
     let call = protocols.kv.clone().dispatch(call);

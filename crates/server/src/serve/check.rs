@@ -1,4 +1,4 @@
-//! Tries what a start needs from its host, without changing anything: memory, addresses and writable files.
+//! Preflight checks of what a node needs from its host: memory, addresses and writable files. They change nothing.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "only the real process has a host")]
 
 use std::fs::{self, OpenOptions};
@@ -16,10 +16,10 @@ use bellwether_base::env::net::{Net, RealNet};
 use bellwether_base::env::process;
 use bellwether_node::config::{Config, ListenAddress, Memory};
 
-/// The room for the first segment of the log and an empty table.
+/// The space for the first segment of the log and an empty database.
 const FIRST_FILES_BYTES: usize = 3 << 20;
 
-/// Fails if the start would. Returns notes about what may change until then, such as a port that is in use.
+/// Fails if the node could not start. Returns notes about what may change until then, such as a port that is in use.
 /// Unless `needs_addresses`, an address that this machine does not have is only a note, too.
 pub async fn check_host(config: &Config, needs_addresses: bool) -> anyhow::Result<Vec<String>> {
     Memory::within(process::memory_limit()).map_err(anyhow::Error::msg)?;
@@ -54,7 +54,7 @@ pub async fn check_host(config: &Config, needs_addresses: bool) -> anyhow::Resul
 }
 
 fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
-    // The start creates the missing directories.
+    // The node creates missing directories at startup, so check the nearest one that exists.
     let absolute = std::path::absolute(dir)?;
     let existing = absolute.ancestors().find(|place| place.symlink_metadata().is_ok()).unwrap_or(&absolute);
     let cannot = |action: &str| format!("cannot {action} a file in {}", existing.display());
@@ -67,7 +67,7 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
     // Some network shares sync files, but no directories.
     let synced = fs::File::open(existing).and_then(|open| sync_all(&open));
     match synced {
-        // The start syncs only its own directory, which it will be able to read.
+        // The node syncs only its own directory, which it will be able to read.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && existing != absolute => {}
         synced => synced.with_context(|| format!("cannot sync the directory {}", existing.display()))?,
     }
@@ -90,7 +90,7 @@ fn check_data_dir(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A file that the start appends to, or creates.
+/// Checks a file that the node appends to, or creates.
 fn check_file(file: &Path, data_dir: &Path) -> io::Result<()> {
     match fs::metadata(file) {
         // To open a pipe would wait for its reader, and to close it would end that reader's input.

@@ -1,4 +1,4 @@
-//! The files with which a node proves who it is: the cluster's secret, certificates, and keys for tokens.
+//! Loads a node's credentials: the cluster's secret, certificates, and keys for tokens.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -27,7 +27,7 @@ pub fn load(config: &Config) -> anyhow::Result<Security> {
     Ok(Security { secret, tls, tokens: tokens(config)? })
 }
 
-/// Fails if a start could not use the files. Creates none of them.
+/// Fails if the node could not start with these files. Creates none of them.
 pub fn check_files(config: &Config) -> anyhow::Result<()> {
     if let Some(file) = &config.cluster_secret_file {
         let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -2,7 +2,8 @@
 //!
 //! A pod cannot tell a restart from a scale-down, nor a new cluster from a lost volume, but the size of its set can:
 //!
-//! - A pod without data asks all other pods of the set. It joins a cluster that any of them has, and founds one only
+//! - A pod without data asks all other pods of the set. It joins a cluster that any of them has, and bootstraps one
+//!   only
 //!   when all of them have answered that they have none, and no pod beyond the size has left a volume behind. This
 //!   module only turns the set into settings: the node's arbiter decides, as it does with `PEERS`.
 //! - A pod that is stopped while its ordinal is beyond the size removes itself first. It votes until that is
@@ -34,13 +35,13 @@ pub use self::stop::until_safe_to_stop;
 
 const NEEDS_API: &str = "a pod without data needs the Kubernetes API (BELLWETHER_FOLLOW_STATEFUL_SET)";
 /// A pod that stops leaves by itself within this time, so the leader waits that long.
-const SILENCE: Duration = Duration::from_secs(5);
-/// So many failed questions in a row are more than a restart of the API server.
-const LASTING_FAILURES: u32 = 3;
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// This many consecutive failed requests are more than a restart of the API server.
+const FAILURE_THRESHOLD: u32 = 3;
 /// The largest set whose pods are all asked. Clusters have three to seven members.
 const MAX_SIZE: u32 = 64;
 
-/// Fills in the peers for a start, and makes room in the directory of a removed member.
+/// Fills in the peers before a boot, and sets aside the data of a removed member.
 pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()> {
     let Some(pod) = &config.pod else { return Ok(()) };
     Node::set_aside_if_removed(disk)?;
@@ -50,7 +51,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
         false => api::retry(|| api::scale(pod)).await.context(NEEDS_API)?,
     };
     config.peers = pod.peers(scale.size.min(MAX_SIZE));
-    // The other founders would not ask a pod that is about to be deleted.
+    // The other initial members would not contact a pod that is about to be deleted.
     config.joins = pod.ordinal >= scale.size;
     if has_member || config.joins {
         return Ok(());
@@ -61,7 +62,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
     claims.retain(|claim| claim.ordinal >= scale.size);
     if let Some(last) = claims.iter().map(|claim| claim.ordinal).max() {
         tracing::info!(
-            "This pod can only join a cluster, because {} may hold one. If no other pod has data, scale the StatefulSet back to its old size. To found a new cluster instead, delete those claims and then the pods",
+            "This pod can only join a cluster, because {} may hold one. If no other pod has data, scale the StatefulSet back to its old size. To bootstrap a new cluster instead, delete those claims and then the pods",
             claims.iter().map(|claim| claim.name.as_str()).collect::<Vec<_>>().join(" and ")
         );
         // The peers include the pods of these claims, because a scale-up does not restart this pod.
@@ -79,7 +80,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Compares the members with the size of the set again and again. Never returns.
+/// Periodically reconciles the members with the size of the set. Never returns.
 pub async fn follow(node: Node) {
     let Some(pod) = &node.config().pod else { return std::future::pending().await };
     node.update_stateful_set(|set| {
@@ -100,16 +101,16 @@ pub async fn follow(node: Node) {
             }
             Err(error) => {
                 failures = failures.saturating_add(1);
-                if failures == LASTING_FAILURES {
+                if failures == FAILURE_THRESHOLD {
                     tracing::warn!("{error:#}. A scale-down could now cost the quorum");
                 }
-                if failures >= LASTING_FAILURES {
+                if failures >= FAILURE_THRESHOLD {
                     node.update_stateful_set(|set| set.api_error = Some(format!("{error:#}")));
                     note_missing_pods(&node, pod, None);
                 }
             }
         }
-        sleep(SILENCE).await;
+        sleep(SILENCE_TIMEOUT).await;
     }
 }
 
@@ -145,7 +146,7 @@ fn is_majority(count: usize, of: usize) -> bool {
 
 /// Has an effect only on the leader.
 async fn remove_silent_surplus(node: &Node, pod: &Pod, size: u32) {
-    let silent = node.members_silent_for(SILENCE);
+    let silent = node.members_silent_for(SILENCE_TIMEOUT);
     for (id, name) in silent.into_iter().filter(|(_, name)| pod.is_surplus(name.as_str(), size)) {
         match node.remove_member(id).await {
             Ok(()) => tracing::info!("Removed {name}, because the StatefulSet has {size} pods now"),

@@ -1,4 +1,4 @@
-//! Tells systemd how far the node is, for units with `Type=notify` such as etcd's (sd_notify(3)).
+//! Reports the node's state to systemd, for units with `Type=notify` such as etcd's (sd_notify(3)).
 //!
 //! As in etcd, the node is started when it has a leader and its data. A rolling restart with `systemctl restart`
 //! therefore waits for each node, and the first node of a new cluster waits for the others.
@@ -10,9 +10,9 @@ use std::time::Duration;
 use bellwether_base::env::platform;
 use bellwether_node::{Caller, Node};
 
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between two requests for more time, and the time that each asks for.
-const EXTENSION_PAUSE: Duration = Duration::from_secs(5);
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
 const EXTENSION: Duration = Duration::from_secs(30);
 
 /// Does nothing without a supervisor.
@@ -42,33 +42,34 @@ impl Notifier {
     pub async fn keep_extending<T>(&self) -> T {
         while self.0.is_some() {
             self.send(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS=reading the data", EXTENSION.as_micros()));
-            tokio::time::sleep(EXTENSION_PAUSE).await;
+            tokio::time::sleep(EXTENSION_INTERVAL).await;
         }
         std::future::pending().await
     }
 
     /// Shows the reason for the wait in `systemctl status`, until the node is ready. A learner counts, too.
     pub async fn until_ready(self, node: Node) {
-        let (session, mut told) = (node.session(Caller::Anybody), None);
+        let (session, mut reported) = (node.session(Caller::Anybody), None);
         let mut progress = node.catch_up_progress();
         while self.0.is_some() {
             match session.not_ready_as_replica() {
                 None if self.send("READY=1\nSTATUS=") => return,
-                Some(why) if told.as_ref() != Some(&why) => {
+                Some(why) if reported.as_ref() != Some(&why) => {
                     self.send(&format!("STATUS={}", why.replace('\n', " ")));
-                    told = Some(why);
+                    reported = Some(why);
                 }
                 _ => {}
             }
 
-            // A refill may take hours, and would start again after each timeout. A node that is stuck still times out.
+            // Catching up may take hours, and would start again after each timeout. A node that is stuck still times
+            // out.
             let now = node.catch_up_progress();
             let installs =
                 node.metrics().counts.snapshots_installing.get() > 0 && node.disk_stalled_for() < EXTENSION;
             if std::mem::replace(&mut progress, now) != now || installs {
                 self.send(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

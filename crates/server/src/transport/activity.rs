@@ -1,4 +1,4 @@
-//! Knows what one connection is doing, and decides when the connection must be cut off.
+//! Tracks what one connection is doing, and decides when it has timed out.
 //!
 //! The stream and the service report what happens: bytes arrived, a request began, a reply was sent. The
 //! connection's task asks for the deadline. For example, a client that connects and sends nothing is cut off
@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::greeting::Greeting;
+use super::greeting::ConnectionKind;
 use bellwether_api::limits::Limits;
 
-/// The reason for which a connection was cut off. The texts are labels of a metric.
+/// The timeout that closed a connection. Its strings are labels of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum TimeoutReason {
     Silent,
     SlowHead,
     Idle,
@@ -29,29 +29,29 @@ pub enum Cut {
     Unread,
 }
 
-impl Cut {
+impl TimeoutReason {
     pub fn as_str(self) -> &'static str {
         match self {
-            Cut::Silent => "silent_connection",
-            Cut::SlowHead => "slow_head",
-            Cut::Idle => "idle_connection",
-            Cut::SlowRequest => "slow_request",
-            Cut::Unread => "unread_stream",
+            TimeoutReason::Silent => "silent_connection",
+            TimeoutReason::SlowHead => "slow_head",
+            TimeoutReason::Idle => "idle_connection",
+            TimeoutReason::SlowRequest => "slow_request",
+            TimeoutReason::Unread => "unread_stream",
         }
     }
 
     /// The end of an idle connection is routine. All other reasons count as refusals.
     pub fn is_refusal(self) -> bool {
-        self != Cut::Idle
+        self != TimeoutReason::Idle
     }
 }
 
 /// The effect of a request on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RequestKind {
     /// A request of a client. It has a deadline, and a stopping server waits for it.
     Request,
-    /// A question of another member with one answer. It has a deadline, too.
+    /// A unary call of another member. It has a deadline, too.
     Call,
     /// A stream of another member, which may last forever.
     Stream,
@@ -63,10 +63,10 @@ pub enum Kind {
     Endless,
 }
 
-impl Kind {
+impl RequestKind {
     /// Whether a stopping server waits for the reply.
     fn is_awaited(self) -> bool {
-        matches!(self, Kind::Request | Kind::Transfer)
+        matches!(self, RequestKind::Request | RequestKind::Transfer)
     }
 }
 
@@ -78,9 +78,9 @@ struct Unread(Arc<Mutex<Option<Instant>>>);
 /// The number of client requests without a complete reply, over all connections. A draining server waits
 /// until it is zero.
 #[derive(Clone, Debug, Default)]
-pub struct Busy(Arc<AtomicUsize>);
+pub struct InflightRequests(Arc<AtomicUsize>);
 
-impl Busy {
+impl InflightRequests {
     pub fn is_idle(&self) -> bool {
         self.0.load(Ordering::Acquire) == 0
     }
@@ -89,18 +89,18 @@ impl Busy {
 /// The state of one connection, shared by its stream, its service and its task.
 pub struct Activity {
     deadlines: Mutex<Deadlines>,
-    busy: Busy,
+    busy: InflightRequests,
     /// Cancelled when no more requests may begin on this connection.
-    leaving: CancellationToken,
+    closing: CancellationToken,
 }
 
 /// The events of one connection and their times. The rules for deadlines depend on nothing else.
 struct Deadlines {
-    heard: bool,
+    has_received: bool,
     /// The time at which the client last sent something, or connected.
-    heard_at: Instant,
+    received_at: Instant,
     /// The kind of the connection, once the client has sent its first bytes.
-    greeting: Option<Greeting>,
+    connection_kind: Option<ConnectionKind>,
     /// For HTTP/1.1 only: the time at which the current request head began.
     head_since: Option<Instant>,
     /// The current requests and calls by their number, so the oldest is first.
@@ -116,35 +116,35 @@ struct Deadlines {
 
 impl Activity {
     /// `draining` is cancelled when the server stops.
-    pub fn new(busy: Busy, draining: &CancellationToken) -> Arc<Self> {
+    pub fn new(busy: InflightRequests, draining: &CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             deadlines: Mutex::new(Deadlines::new(Instant::now())),
             busy,
-            leaving: draining.child_token(),
+            closing: draining.child_token(),
         })
     }
 
     /// Notes that the client has sent something.
-    pub fn heard(&self) {
-        self.deadlines.lock().heard(Instant::now());
+    pub fn note_received(&self) {
+        self.deadlines.lock().note_received(Instant::now());
     }
 
     /// The time at which the client last sent something, or connected.
-    pub fn heard_at(&self) -> Instant {
-        self.deadlines.lock().heard_at
+    pub fn received_at(&self) -> Instant {
+        self.deadlines.lock().received_at
     }
 
     /// Notes how the connection began.
-    pub fn speaks(&self, greeting: Greeting) {
-        self.deadlines.lock().speaks(greeting);
+    pub fn set_kind(&self, connection_kind: ConnectionKind) {
+        self.deadlines.lock().set_kind(connection_kind);
     }
 
     /// Notes that a request's head is complete. The request ends when the guard is dropped.
-    pub fn begin(self: &Arc<Self>, kind: Kind) -> Guard {
-        let unread = matches!(kind, Kind::Transfer | Kind::Endless).then(Unread::default);
+    pub fn begin(self: &Arc<Self>, kind: RequestKind) -> Guard {
+        let unread = matches!(kind, RequestKind::Transfer | RequestKind::Endless).then(Unread::default);
         let mut deadlines = self.deadlines.lock();
         // h2 returns a request as soon as its bytes have arrived, so their time is the time of the request.
-        let now = if deadlines.is_http2() { deadlines.heard_at } else { Instant::now() };
+        let now = if deadlines.is_http2() { deadlines.received_at } else { Instant::now() };
         let number = deadlines.begin(kind, unread.as_ref(), now);
         drop(deadlines);
         if kind.is_awaited() {
@@ -153,18 +153,18 @@ impl Activity {
         Guard { activity: self.clone(), number, kind, unread }
     }
 
-    /// Tells the client that this connection ends, and lets the connection end.
-    pub fn leave(&self) {
-        self.leaving.cancel();
+    /// Begins a graceful close: the client is told that this connection ends.
+    pub fn begin_close(&self) {
+        self.closing.cancel();
     }
 
-    /// Returns after [`Activity::leave`], or when the server stops.
-    pub async fn left(&self) {
-        self.leaving.cancelled().await;
+    /// Returns after [`Activity::begin_close`], or when the server stops.
+    pub async fn closing(&self) {
+        self.closing.cancelled().await;
     }
 
     /// The number of current requests, calls and endless replies.
-    pub fn under_way(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         let deadlines = self.deadlines.lock();
         deadlines.open.len() + deadlines.endless.len()
     }
@@ -181,7 +181,7 @@ impl Activity {
 
     /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
     /// (`full`), idle connections are closed earlier.
-    pub fn check(&self, limits: &Limits, full: bool) -> Result<Instant, Cut> {
+    pub fn check(&self, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
         self.deadlines.lock().check(Instant::now(), limits, full)
     }
 }
@@ -189,9 +189,9 @@ impl Activity {
 impl Deadlines {
     fn new(now: Instant) -> Self {
         Self {
-            heard: false,
-            heard_at: now,
-            greeting: None,
+            has_received: false,
+            received_at: now,
+            connection_kind: None,
             head_since: None,
             open: BTreeMap::new(),
             next_number: 0,
@@ -202,42 +202,42 @@ impl Deadlines {
     }
 
     fn is_http2(&self) -> bool {
-        matches!(self.greeting, Some(Greeting::Http2 | Greeting::Member))
+        matches!(self.connection_kind, Some(ConnectionKind::Http2 | ConnectionKind::Member))
     }
 
     fn is_member(&self) -> bool {
-        self.greeting == Some(Greeting::Member)
+        self.connection_kind == Some(ConnectionKind::Member)
     }
 
-    fn heard(&mut self, now: Instant) {
-        self.heard = true;
-        self.heard_at = now;
+    fn note_received(&mut self, now: Instant) {
+        self.has_received = true;
+        self.received_at = now;
         if !self.is_http2() && self.open.is_empty() && self.endless.is_empty() {
             self.head_since.get_or_insert(now);
         }
     }
 
-    fn speaks(&mut self, greeting: Greeting) {
-        self.greeting = Some(greeting);
+    fn set_kind(&mut self, connection_kind: ConnectionKind) {
+        self.connection_kind = Some(connection_kind);
         if self.is_http2() {
             self.head_since = None;
         }
     }
 
     /// Returns the number of the request, or `None` for a member's stream.
-    fn begin(&mut self, kind: Kind, unread: Option<&Unread>, now: Instant) -> Option<u64> {
+    fn begin(&mut self, kind: RequestKind, unread: Option<&Unread>, now: Instant) -> Option<u64> {
         self.head_since = None;
         let number = self.next_number;
         self.next_number += 1;
         match kind {
-            Kind::Stream => {
+            RequestKind::Stream => {
                 self.streams += 1;
                 return None;
             }
-            Kind::Transfer | Kind::Endless => {
+            RequestKind::Transfer | RequestKind::Endless => {
                 self.endless.extend(unread.map(|unread| (number, unread.clone())));
             }
-            Kind::Request | Kind::Call => drop(self.open.insert(number, now)),
+            RequestKind::Request | RequestKind::Call => drop(self.open.insert(number, now)),
         }
         Some(number)
     }
@@ -264,22 +264,22 @@ impl Deadlines {
 
     /// The time by which the current work must end, and the reason to cut the connection off then. `None`
     /// means no deadline.
-    fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, Cut)> {
+    fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, TimeoutReason)> {
         let slow =
-            self.open.first_key_value().map(|(_, began)| (*began + limits.request_life, Cut::SlowRequest));
+            self.open.first_key_value().map(|(_, began)| (*began + limits.request_life, TimeoutReason::SlowRequest));
         let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
-        let unread = unread.map(|since| (since + limits.unread_timeout, Cut::Unread));
+        let unread = unread.map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
         if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
             return Some(first);
         }
         if self.streams > 0 || !self.endless.is_empty() {
             return None;
         }
-        if !self.heard {
-            return Some((self.heard_at + limits.first_byte_timeout, Cut::Silent));
+        if !self.has_received {
+            return Some((self.received_at + limits.first_byte_timeout, TimeoutReason::Silent));
         }
         if let Some(since) = self.head_since {
-            return Some((since + limits.header_read_timeout, Cut::SlowHead));
+            return Some((since + limits.header_read_timeout, TimeoutReason::SlowHead));
         }
         let idle = match full && !self.is_member() {
             true => limits.idle_timeout_when_full,
@@ -287,10 +287,10 @@ impl Deadlines {
             false if self.is_http2() => return None,
             false => limits.idle_timeout,
         };
-        Some((self.idle_since + idle, Cut::Idle))
+        Some((self.idle_since + idle, TimeoutReason::Idle))
     }
 
-    fn check(&self, now: Instant, limits: &Limits, full: bool) -> Result<Instant, Cut> {
+    fn check(&self, now: Instant, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
         // A deadline may move closer when a request head begins, so the task never sleeps for long.
         let soon = now + limits.check_interval();
         match self.deadline(limits, full) {
@@ -306,7 +306,7 @@ pub struct Guard {
     activity: Arc<Activity>,
     /// `None` for a member's stream.
     number: Option<u64>,
-    kind: Kind,
+    kind: RequestKind,
     /// Set only for a transfer or an endless reply.
     unread: Option<Unread>,
 }
@@ -351,12 +351,12 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
-    use crate::transport::reply::Tracked;
+    use crate::transport::reply::TrackedBody;
     use bellwether_api::ReplyBody;
 
     /// The time after which `deadlines` causes a cut if nothing happens, and the reason. The function calls
     /// `check` as a connection does, but does not wait.
-    fn cut_after(deadlines: &Deadlines, start: Instant) -> (Duration, Cut) {
+    fn cut_after(deadlines: &Deadlines, start: Instant) -> (Duration, TimeoutReason) {
         let mut now = start;
         loop {
             match deadlines.check(now, &Limits::default(), false) {
@@ -366,7 +366,7 @@ mod tests {
         }
     }
 
-    fn begin(deadlines: &mut Deadlines, kind: Kind, now: Instant) -> Option<u64> {
+    fn begin(deadlines: &mut Deadlines, kind: RequestKind, now: Instant) -> Option<u64> {
         deadlines.begin(kind, Some(&Unread::default()), now)
     }
 
@@ -375,15 +375,15 @@ mod tests {
         let limits = Limits::default();
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.first_byte_timeout, Cut::Silent));
-        deadlines.heard(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, Cut::SlowHead));
-        let number = begin(&mut deadlines, Kind::Request, now);
-        assert_eq!(cut_after(&deadlines, now), (limits.request_life, Cut::SlowRequest));
+        assert_eq!(cut_after(&deadlines, now), (limits.first_byte_timeout, TimeoutReason::Silent));
+        deadlines.note_received(now);
+        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
+        let number = begin(&mut deadlines, RequestKind::Request, now);
+        assert_eq!(cut_after(&deadlines, now), (limits.request_life, TimeoutReason::SlowRequest));
         deadlines.end(number, || now);
-        assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, Cut::Idle));
-        deadlines.heard(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, Cut::SlowHead));
+        assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, TimeoutReason::Idle));
+        deadlines.note_received(now);
+        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
     }
 
     #[test]
@@ -391,9 +391,9 @@ mod tests {
         let limits = Limits::default();
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
-        deadlines.heard(now);
-        deadlines.heard(now + limits.header_read_timeout / 2);
-        assert_eq!(deadlines.check(now + limits.header_read_timeout, &limits, false), Err(Cut::SlowHead));
+        deadlines.note_received(now);
+        deadlines.note_received(now + limits.header_read_timeout / 2);
+        assert_eq!(deadlines.check(now + limits.header_read_timeout, &limits, false), Err(TimeoutReason::SlowHead));
     }
 
     #[test]
@@ -401,56 +401,56 @@ mod tests {
         let limits = Limits::default();
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
-        begin(&mut deadlines, Kind::Request, now);
+        begin(&mut deadlines, RequestKind::Request, now);
         for second in 1..limits.request_life.as_secs() {
             let later = now + Duration::from_secs(second);
-            let lively = begin(&mut deadlines, Kind::Request, later);
+            let lively = begin(&mut deadlines, RequestKind::Request, later);
             deadlines.end(lively, || later);
             assert!(deadlines.check(later, &limits, false).is_ok());
         }
-        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(Cut::SlowRequest));
+        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
     fn at_the_limit_idle_clients_make_room_and_members_stay() {
         let limits = Limits::default();
         let now = Instant::now();
-        let ended = |greeting, kind| {
+        let ended = |connection_kind, kind| {
             let mut deadlines = Deadlines::new(now);
-            deadlines.heard(now);
-            deadlines.speaks(greeting);
+            deadlines.note_received(now);
+            deadlines.set_kind(connection_kind);
             let number = begin(&mut deadlines, kind, now);
             deadlines.end(number, || now);
             deadlines
         };
         let soon = now + limits.idle_timeout_when_full;
-        assert_eq!(ended(Greeting::Http2, Kind::Request).check(soon, &limits, true), Err(Cut::Idle));
-        assert_eq!(ended(Greeting::Http2, Kind::Endless).check(soon, &limits, true), Err(Cut::Idle));
-        assert!(ended(Greeting::Http2, Kind::Request).check(soon, &limits, false).is_ok());
-        assert!(ended(Greeting::Member, Kind::Call).check(soon, &limits, true).is_ok());
+        assert_eq!(ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, true), Err(TimeoutReason::Idle));
+        assert_eq!(ended(ConnectionKind::Http2, RequestKind::Endless).check(soon, &limits, true), Err(TimeoutReason::Idle));
+        assert!(ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, false).is_ok());
+        assert!(ended(ConnectionKind::Member, RequestKind::Call).check(soon, &limits, true).is_ok());
     }
 
     #[test]
-    fn a_members_question_has_a_deadline_and_its_stream_has_none() {
+    fn a_members_call_has_a_deadline_and_its_stream_has_none() {
         let limits = Limits::default();
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
-        begin(&mut deadlines, Kind::Stream, now);
+        begin(&mut deadlines, RequestKind::Stream, now);
         assert!(deadlines.check(now + limits.request_life * 10, &limits, false).is_ok());
-        begin(&mut deadlines, Kind::Call, now);
-        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(Cut::SlowRequest));
+        begin(&mut deadlines, RequestKind::Call, now);
+        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
     fn streams_may_last_and_do_not_count_as_busy() {
         let limits = Limits::default();
-        let busy = Busy::default();
+        let busy = InflightRequests::default();
         let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let call = activity.begin(Kind::Stream);
+        let call = activity.begin(RequestKind::Stream);
         let later = Instant::now() + limits.request_life * 10;
         assert!(activity.deadlines.lock().check(later, &limits, false).is_ok());
         assert!(busy.is_idle());
-        let request = activity.begin(Kind::Request);
+        let request = activity.begin(RequestKind::Request);
         assert!(!busy.is_idle());
         drop((request, call));
         assert!(busy.is_idle());
@@ -459,35 +459,35 @@ mod tests {
     #[test]
     fn an_endless_reply_may_last_while_it_is_read() {
         let limits = Limits::default();
-        let busy = Busy::default();
+        let busy = InflightRequests::default();
         let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let watch = activity.begin(Kind::Endless);
-        let other = activity.begin(Kind::Endless);
-        assert!(busy.is_idle() && activity.under_way() == 2);
+        let watch = activity.begin(RequestKind::Endless);
+        let other = activity.begin(RequestKind::Endless);
+        assert!(busy.is_idle() && activity.in_flight() == 2);
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, true);
         assert!(check(limits.request_life * 10).is_ok());
         watch.sent();
         other.sent();
         other.asked_for_more();
         assert!(check(limits.unread_timeout / 2).is_ok());
-        assert_eq!(check(limits.unread_timeout), Err(Cut::Unread));
+        assert_eq!(check(limits.unread_timeout), Err(TimeoutReason::Unread));
         watch.asked_for_more();
         assert!(check(limits.unread_timeout).is_ok());
         // A request on the same connection keeps its own deadline.
-        let _request = activity.begin(Kind::Request);
-        assert_eq!(check(limits.request_life), Err(Cut::SlowRequest));
+        let _request = activity.begin(RequestKind::Request);
+        assert_eq!(check(limits.request_life), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
     fn a_transfer_may_last_while_it_is_read_and_counts_as_busy() {
         let limits = Limits::default();
-        let busy = Busy::default();
+        let busy = InflightRequests::default();
         let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let backup = activity.begin(Kind::Transfer);
+        let backup = activity.begin(RequestKind::Transfer);
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
         assert!(check(limits.request_life * 10).is_ok());
         backup.sent();
-        assert_eq!(check(limits.unread_timeout), Err(Cut::Unread));
+        assert_eq!(check(limits.unread_timeout), Err(TimeoutReason::Unread));
         assert!(!busy.is_idle());
         drop(backup);
         assert!(busy.is_idle());
@@ -496,26 +496,26 @@ mod tests {
     #[test]
     fn a_long_reply_to_a_request_may_last_while_it_is_read() {
         let limits = Limits::default();
-        let activity = Activity::new(Busy::default(), &CancellationToken::new());
-        let reply = |body| Tracked::new(body, activity.begin(Kind::Request));
+        let activity = Activity::new(InflightRequests::default(), &CancellationToken::new());
+        let reply = |body| TrackedBody::new(body, activity.begin(RequestKind::Request));
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
         let _long = reply(ReplyBody::Transfer(Body::empty()));
         assert!(check(limits.request_life * 10).is_ok());
         let _other = reply(Body::empty().into());
-        assert_eq!(check(limits.request_life), Err(Cut::SlowRequest));
+        assert_eq!(check(limits.request_life), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
     fn an_endless_reply_leaves_nothing_behind() {
         let limits = Limits::default();
-        let activity = Activity::new(Busy::default(), &CancellationToken::new());
-        activity.heard();
-        activity.speaks(Greeting::Http2);
-        let watch = activity.begin(Kind::Endless);
+        let activity = Activity::new(InflightRequests::default(), &CancellationToken::new());
+        activity.note_received();
+        activity.set_kind(ConnectionKind::Http2);
+        let watch = activity.begin(RequestKind::Endless);
         watch.sent();
         drop(watch);
         let later = Instant::now() + limits.idle_timeout;
-        assert_eq!(activity.deadlines.lock().check(later, &limits, true), Err(Cut::Idle));
+        assert_eq!(activity.deadlines.lock().check(later, &limits, true), Err(TimeoutReason::Idle));
         assert!(
             activity.deadlines.lock().check(later, &limits, false).is_ok(),
             "pings tell whether it lives"

@@ -1,5 +1,5 @@
 //! Serves one connection: HTTP/1.1 by hyper, which may become a [`websocket`](super::websocket), or
-//! [`http2`]. The bytes come through a [`Watched`] stream, and [`Activity`] sets the deadlines.
+//! [`http2`]. The bytes come through a [`MonitoredStream`] stream, and [`Activity`] sets the deadlines.
 //!
 //! The connection of a client stays on its serving thread. The connection of a member moves to the core when
 //! the member has identified itself, because messages between members must not wait behind the work of
@@ -22,12 +22,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
-use super::activity::{Activity, Cut, Kind};
-use super::greeting::{Greeting, Watched};
-use super::leftover::lend;
-use super::place::Place;
-use super::reply::Tracked;
-use super::responses::{Purpose, Unanswered};
+use super::activity::{Activity, TimeoutReason, RequestKind};
+use super::greeting::{ConnectionKind, MonitoredStream};
+use super::leftover::make_drainable;
+use super::slot::Slot;
+use super::reply::TrackedBody;
+use super::responses::{Purpose, PendingRequest};
 use super::websocket::Socket;
 use super::{Application, FLUSH_TIMEOUT, Life, ListenerSettings, RequestBody, Server, TlsMode, http2};
 use bellwether_api::ReplyBody;
@@ -42,29 +42,29 @@ use bellwether_base::env::{Security, Tls};
 use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
 
 /// A connection that was accepted.
-pub struct Arrival {
+pub struct AcceptedConnection {
     pub stream: BoxStream,
     pub address: SocketAddr,
     pub settings: ListenerSettings,
     /// The runtime that accepted the connection.
     pub accepted_on: runtime::Id,
-    /// Without a place, a client on this connection gets 503, and a member or a health check is served.
-    pub place: Arc<Place>,
+    /// Without a slot, a client on this connection gets 503, but a member or a health check is served.
+    pub slot: Arc<Slot>,
 }
 
 /// Serves one connection until it ends or is cut off.
-pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activity: Arc<Activity>) {
-    let Arrival { stream, address, settings, accepted_on, place } = arrival;
+pub async fn run<A: Application>(accepted: AcceptedConnection, server: Arc<Server<A>>, activity: Arc<Activity>) {
+    let AcceptedConnection { stream, address, settings, accepted_on, slot } = accepted;
     let is_here = Handle::current().id() == accepted_on;
     let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
-    let mut io = Watched::new(stream, activity.clone(), &server.metrics, place.client.traffic.clone());
+    let mut io = MonitoredStream::new(stream, activity.clone(), &server.metrics, slot.client.traffic.clone());
     let identified = tokio::select! {
         biased;
-        identified = under_deadlines(&server, &activity, &place, identify(&mut io, &server, settings)) => identified,
+        identified = under_deadlines(&server, &activity, &slot, identify(&mut io, &server, settings)) => identified,
         // A client that has sent nothing yet has no current request.
         () = server.ending.draining.cancelled() => return,
     };
-    let (greeting, shown) = match identified {
+    let (connection_kind, tls_peer) = match identified {
         Some(Ok(identified)) => identified,
         Some(Err(error)) if is_refusal(&error) => {
             server.metrics.refuse("strangers");
@@ -78,18 +78,18 @@ pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activ
         // The client is gone, or has sent nothing in time.
         _ => return,
     };
-    if greeting == Greeting::Member {
-        place.pass_to_member(&server.metrics.clients);
+    if connection_kind == ConnectionKind::Member {
+        slot.pass_to_member(&server.metrics.clients);
     }
     let must_be_secure = settings.tls == TlsMode::ByCertificate
         && server.security.tls.as_ref().is_some_and(Tls::is_for_clients);
-    let lacks_tls = must_be_secure && shown.is_none();
-    let certificate = shown.and_then(|shown| shown.certificate);
+    let lacks_tls = must_be_secure && tls_peer.is_none();
+    let certificate = tls_peer.and_then(|tls_peer| tls_peer.certificate);
     let tls = server.security.tls.clone().zip(certificate.clone());
     let user = tls.as_ref().and_then(|(tls, certificate)| tls.user_of(certificate));
     let remote = Remote { user, certificate, audience: settings.audience, ..Remote::new(address) };
     let remote = Arc::new(remote);
-    let requests = Requests { server, activity, place, greeting, remote, lacks_tls };
+    let requests = Requests { server, activity, slot, connection_kind, remote, lacks_tls };
     let serving = serve(io, requests);
     match tls {
         None => serving.await,
@@ -100,11 +100,11 @@ pub async fn run<A: Application>(arrival: Arrival, server: Arc<Server<A>>, activ
     }
 }
 
-async fn serve<A: Application>(io: Watched, requests: Requests<A>) {
-    match requests.greeting {
-        Greeting::Http1 => requests.under_deadlines(http1(io, &requests)).await,
-        Greeting::Http2 => requests.under_deadlines(http2::serve(io, &requests)).await,
-        Greeting::Member => {
+async fn serve<A: Application>(io: MonitoredStream, requests: Requests<A>) {
+    match requests.connection_kind {
+        ConnectionKind::Http1 => requests.under_deadlines(http1(io, &requests)).await,
+        ConnectionKind::Http2 => requests.under_deadlines(http2::serve(io, &requests)).await,
+        ConnectionKind::Member => {
             let core = requests.server.threads.core();
             let serve = async move {
                 let Ok(io) = io.adopt() else { return };
@@ -118,39 +118,39 @@ async fn serve<A: Application>(io: Watched, requests: Requests<A>) {
 
 /// Finds out whether a client or a member has connected. A member must prove its identity.
 async fn identify<A: Application>(
-    io: &mut Watched,
+    io: &mut MonitoredStream,
     server: &Server<A>,
     settings: ListenerSettings,
-) -> io::Result<(Greeting, Option<TlsPeer>)> {
+) -> io::Result<(ConnectionKind, Option<TlsPeer>)> {
     let Security { secret, tls, .. } = &server.security;
-    let shown = io.secure(tls.as_ref().filter(|_| settings.tls != TlsMode::Plain)).await?;
-    let greeting = io.greeting(&server.metrics).await?;
-    let came_as_member = shown.as_ref().map(|shown| shown.is_member);
-    match (greeting, came_as_member) {
-        (Greeting::Member, _) if settings.audience == Audience::Clients => {
-            return Err(stranger("this address is for clients: PEERS must name the addresses for members"));
+    let tls_peer = io.secure(tls.as_ref().filter(|_| settings.tls != TlsMode::Plain)).await?;
+    let connection_kind = io.detect_kind(&server.metrics).await?;
+    let came_as_member = tls_peer.as_ref().map(|tls_peer| tls_peer.is_member);
+    match (connection_kind, came_as_member) {
+        (ConnectionKind::Member, _) if settings.audience == Audience::Clients => {
+            return Err(rejection("this address is for clients: PEERS must name the addresses for members"));
         }
-        (Greeting::Member, None) if tls.is_some() => {
-            return Err(stranger(
+        (ConnectionKind::Member, None) if tls.is_some() => {
+            return Err(rejection(
                 "members must use TLS: set BELLWETHER_PEER_CERT_FILE or BELLWETHER_CERT_FILE on every node",
             ));
         }
-        (Greeting::Member, Some(false)) | (Greeting::Http1 | Greeting::Http2, Some(true)) => {
-            return Err(stranger(
+        (ConnectionKind::Member, Some(false)) | (ConnectionKind::Http1 | ConnectionKind::Http2, Some(true)) => {
+            return Err(rejection(
                 "the TLS handshake and the first bytes disagree whether this is a member or a client",
             ));
         }
-        (Greeting::Member, _) => {
+        (ConnectionKind::Member, _) => {
             if let Some(secret) = secret {
-                secret.verify(io, shown.as_ref().map(|shown| &shown.binding)).await?;
+                secret.verify(io, tls_peer.as_ref().map(|tls_peer| &tls_peer.binding)).await?;
             }
         }
         _ => {}
     }
-    Ok((greeting, shown))
+    Ok((connection_kind, tls_peer))
 }
 
-fn stranger(why: &str) -> io::Error {
+fn rejection(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
@@ -164,7 +164,7 @@ fn is_refusal(error: &io::Error) -> bool {
 async fn under_deadlines<A, T>(
     server: &Server<A>,
     activity: &Activity,
-    place: &Place,
+    slot: &Slot,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let mut work = pin!(work);
@@ -173,12 +173,12 @@ async fn under_deadlines<A, T>(
         tokio::select! {
             biased;
             done = work.as_mut() => return Some(done),
-            () = check.as_mut() => match activity.check(&server.limits, place.is_scarce()) {
+            () = check.as_mut() => match activity.check(&server.limits, slot.is_at_limit()) {
                 Ok(again) => check.as_mut().reset(again),
                 // A client may be sending a request at this moment. It must learn that the server has not
                 // accepted the request.
-                Err(Cut::Idle) if activity.is_http2() => {
-                    activity.leave();
+                Err(TimeoutReason::Idle) if activity.is_http2() => {
+                    activity.begin_close();
                     return tokio::time::timeout(FLUSH_TIMEOUT, work.as_mut()).await.ok();
                 }
                 Err(cut) => {
@@ -198,7 +198,7 @@ async fn under_deadlines<A, T>(
     }
 }
 
-async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
+async fn http1<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -212,7 +212,7 @@ async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
             *opened.lock() = Some(socket);
             return Either::Left(std::future::ready(Ok(reply)));
         }
-        let (request, leftover) = lend(request);
+        let (request, leftover) = make_drainable(request);
         let answer = requests.handle(request);
         Either::Right(async move {
             let mut response = answer.await;
@@ -235,7 +235,7 @@ async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
         }
     }
     if let Some(socket) = opened.into_inner() {
-        // On the heap, because few connections need its state.
+        // Boxed, because few connections need its state.
         Box::pin(socket.serve(requests)).await;
     }
 }
@@ -244,8 +244,8 @@ async fn http1<A: Application>(io: Watched, requests: &Requests<A>) {
 pub struct Requests<A> {
     server: Arc<Server<A>>,
     activity: Arc<Activity>,
-    place: Arc<Place>,
-    greeting: Greeting,
+    slot: Arc<Slot>,
+    connection_kind: ConnectionKind,
     remote: Arc<Remote>,
     /// True if a client speaks plaintext although it must use TLS.
     lacks_tls: bool,
@@ -253,7 +253,7 @@ pub struct Requests<A> {
 
 impl<A: Application> Requests<A> {
     async fn under_deadlines(&self, speaking: impl Future<Output = ()>) {
-        under_deadlines(&self.server, &self.activity, &self.place, speaking).await;
+        under_deadlines(&self.server, &self.activity, &self.slot, speaking).await;
     }
 
     pub fn limits(&self) -> &Limits {
@@ -266,9 +266,9 @@ impl<A: Application> Requests<A> {
 
     /// Returns when no more requests may begin.
     pub async fn draining(&self) {
-        match self.server.app.dismissal().filter(|_| self.greeting != Greeting::Member) {
-            Some(dismissal) => drop(dismissal.run_until_cancelled(self.activity.left()).await),
-            None => self.activity.left().await,
+        match self.server.app.client_shutdown().filter(|_| self.connection_kind != ConnectionKind::Member) {
+            Some(client_shutdown) => drop(client_shutdown.run_until_cancelled(self.activity.closing()).await),
+            None => self.activity.closing().await,
         }
     }
 
@@ -276,16 +276,16 @@ impl<A: Application> Requests<A> {
     pub fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
-    ) -> impl Future<Output = Response<Tracked>> + Send + 'static + use<A, B> {
+    ) -> impl Future<Output = Response<TrackedBody>> + Send + 'static + use<A, B> {
         let kind = self.kind(&request);
         let guard = self.activity.begin(kind);
         let Server { app, metrics, .. } = &*self.server;
-        let is_member = self.greeting == Greeting::Member;
-        let unanswered = (!is_member).then(|| {
-            Unanswered::new(metrics.clone(), self.remote.address.ip(), &request, self.purpose(&request, kind))
+        let is_member = self.connection_kind == ConnectionKind::Member;
+        let pending = (!is_member).then(|| {
+            PendingRequest::new(metrics.clone(), self.remote.address.ip(), &request, self.purpose(&request, kind))
         });
 
-        // The future is on the heap, because its state is large and would be moved several times.
+        // The future is boxed, because its state is large and would be moved several times.
         let (answer, share) = match self.admit(&request, kind) {
             Err(refusal) => (Either::Left(std::future::ready(*refusal)), None),
             Ok(share) if is_member => {
@@ -294,20 +294,20 @@ impl<A: Application> Requests<A> {
             Ok(share) => (Either::Right(app.handle(request, &self.remote).boxed()), share),
         };
         answer.map(|response| {
-            if let Some(unanswered) = unanswered {
-                unanswered.answer(&response);
+            if let Some(pending) = pending {
+                pending.answer(&response);
             }
-            response.map(|body| Tracked::new(body, guard).holding(share))
+            response.map(|body| TrackedBody::new(body, guard).holding(share))
         })
     }
 
-    fn purpose<B>(&self, request: &Request<B>, kind: Kind) -> Purpose {
+    fn purpose<B>(&self, request: &Request<B>, kind: RequestKind) -> Purpose {
         let app = &self.server.app;
         if app.is_for_operators(request.uri().path()) {
             Purpose::Check
-        } else if kind == Kind::Endless {
+        } else if kind == RequestKind::Endless {
             Purpose::Stream
-        } else if kind != Kind::Request || request.uri().query().is_some_and(|query| app.may_wait(query)) {
+        } else if kind != RequestKind::Request || request.uri().query().is_some_and(|query| app.may_wait(query)) {
             Purpose::Wait
         } else {
             Purpose::Work
@@ -315,56 +315,56 @@ impl<A: Application> Requests<A> {
     }
 
     /// Returns the client's share for a request that may last forever.
-    fn admit<B>(&self, request: &Request<B>, kind: Kind) -> Result<Option<Held>, Box<Response<ReplyBody>>> {
+    fn admit<B>(&self, request: &Request<B>, kind: RequestKind) -> Result<Option<Held>, Box<Response<ReplyBody>>> {
         if let Some(refusal) = self.refusal(request) {
             return Err(refusal.into());
         }
-        let share = (kind == Kind::Endless)
-            .then(|| self.place.client.clone().take(Resource::LongCalls, MAX_LONG_CALLS));
+        let share = (kind == RequestKind::Endless)
+            .then(|| self.slot.client.clone().take(Resource::LongCalls, MAX_LONG_CALLS));
         share.transpose().map_err(|_| {
             self.server.metrics.refuse("streams");
-            later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LONG_CALLS).into()
+            retry_later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LONG_CALLS).into()
         })
     }
 
     /// Opens a WebSocket if the client asks for one where the application has one.
-    fn open_socket(&self, request: &mut Request<Incoming>) -> Option<(Socket, Response<Tracked>)> {
+    fn open_socket(&self, request: &mut Request<Incoming>) -> Option<(Socket, Response<TrackedBody>)> {
         if !self.server.app.has_socket(request.uri().path()) {
             return None;
         }
         let (socket, reply) = Socket::open(request)?;
-        let guard = self.activity.begin(Kind::Request);
-        Some((socket, reply.map(|()| Tracked::new(Body::empty().into(), guard))))
+        let guard = self.activity.begin(RequestKind::Request);
+        Some((socket, reply.map(|()| TrackedBody::new(Body::empty().into(), guard))))
     }
 
     /// The kind depends only on the path, because any client can send a header to make its connection last
     /// forever.
-    fn kind<B>(&self, request: &Request<B>) -> Kind {
+    fn kind<B>(&self, request: &Request<B>) -> RequestKind {
         let path = request.uri().path();
-        match (self.greeting, self.server.app.life(path)) {
-            (Greeting::Member, Life::Bounded) => Kind::Call,
-            (Greeting::Member, Life::Transfer | Life::Client) => Kind::Stream,
-            (Greeting::Http1 | Greeting::Http2, Life::Bounded) => Kind::Request,
-            (Greeting::Http1 | Greeting::Http2, Life::Transfer) => Kind::Transfer,
-            (Greeting::Http1 | Greeting::Http2, Life::Client) => Kind::Endless,
+        match (self.connection_kind, self.server.app.life(path)) {
+            (ConnectionKind::Member, Life::Bounded) => RequestKind::Call,
+            (ConnectionKind::Member, Life::Transfer | Life::Client) => RequestKind::Stream,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Bounded) => RequestKind::Request,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Transfer) => RequestKind::Transfer,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Client) => RequestKind::Endless,
         }
     }
 
     /// The refusal of a client's request, if the request is malformed or the limits are reached.
     fn refusal<B>(&self, request: &Request<B>) -> Option<Response<ReplyBody>> {
-        match self.greeting {
-            Greeting::Member => return None,
-            Greeting::Http1 => {
+        match self.connection_kind {
+            ConnectionKind::Member => return None,
+            ConnectionKind::Http1 => {
                 if let Some((status, text)) = malformed(request) {
                     return Some(refusal(status, text));
                 }
             }
-            Greeting::Http2 => {}
+            ConnectionKind::Http2 => {}
         }
         if self.lacks_tls {
             return Some(refusal(StatusCode::BAD_REQUEST, LACKS_TLS));
         }
-        if let Err(exhausted) = self.place.take()
+        if let Err(exhausted) = self.slot.take()
             && !self.server.app.is_for_operators(request.uri().path())
         {
             self.server.metrics.refuse("connections");
@@ -372,13 +372,13 @@ impl<A: Application> Requests<A> {
                 Exhausted::Node => TOO_MANY_CONNECTIONS,
                 Exhausted::Client => TOO_MANY_OWN_CONNECTIONS,
             };
-            let mut reply = later(request, StatusCode::SERVICE_UNAVAILABLE, text);
+            let mut reply = retry_later(request, StatusCode::SERVICE_UNAVAILABLE, text);
             reply.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             return Some(reply);
         }
-        if self.activity.under_way() > self.limits().max_streams as usize {
+        if self.activity.in_flight() > self.limits().max_streams as usize {
             self.server.metrics.refuse("streams");
-            return Some(later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS));
+            return Some(retry_later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_STREAMS));
         }
         None
     }
@@ -413,7 +413,7 @@ fn malformed<B>(request: &Request<B>) -> Option<(StatusCode, &'static str)> {
 }
 
 /// A refusal that the client may retry after a second.
-fn later<B>(request: &Request<B>, status: StatusCode, text: &'static str) -> Response<ReplyBody> {
+fn retry_later<B>(request: &Request<B>, status: StatusCode, text: &'static str) -> Response<ReplyBody> {
     if event_source::has_sent(request) {
         let mut response = event_source::refusal(text, 1, None);
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));

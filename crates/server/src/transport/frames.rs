@@ -29,9 +29,9 @@ use super::probes::Probes;
 /// else. A client that measures the connection sends one for each round trip.
 const MAX_CONTROL_FRAMES: usize = 10_000;
 const CONTROL_PERIOD: Duration = Duration::from_secs(10);
-/// The size of the longest answer to such a frame.
+/// The size of the longest acknowledgement of such a frame.
 const ANSWER_BYTES: usize = 17;
-/// Bytes of answers that may be in a buffer while the frames are counted.
+/// Bytes of acknowledgements that may be in a buffer while the frames are counted.
 const BUFFERED_BYTES: usize = 64 << 10;
 
 const HEAD_BYTES: usize = 9;
@@ -43,7 +43,7 @@ const ACK: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;
 const PADDED_OR_PRIORITY: u8 = 0x28;
 
-/// HPACK bytes: a literal field that enters the dynamic table, named by its place in the static table.
+/// HPACK bytes: a literal field that enters the dynamic table, named by its index in the static table.
 const AUTHORITY: u8 = 0x40 | 1;
 const HOST: u8 = 0x40 | 38;
 
@@ -62,7 +62,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// Looks at bytes that have arrived, and may change them. An error ends the connection.
+    /// Inspects bytes that have arrived, and may rewrite them. An error ends the connection.
     pub fn read(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.has_room_for_ping() {

@@ -1,5 +1,4 @@
-//! Finds out from the first bytes of a connection who has connected, and which protocol the connection
-//! speaks.
+//! Detects from the first bytes of a connection which protocol it speaks, and whether a member has connected.
 
 use std::io;
 use std::pin::Pin;
@@ -25,7 +24,7 @@ const NO_TLS_HERE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: applicati
 
 /// The kind of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Greeting {
+pub enum ConnectionKind {
     Http1,
     Http2,
     /// Another member, which continues in HTTP/2.
@@ -33,7 +32,7 @@ pub enum Greeting {
 }
 
 /// A stream that reports to the [`Activity`] when bytes arrive.
-pub struct Watched {
+pub struct MonitoredStream {
     /// Counted for the node, and for the client.
     stream: Counted<Counted<BoxStream>>,
     activity: Arc<Activity>,
@@ -43,7 +42,7 @@ pub struct Watched {
     frames: Option<Frames>,
 }
 
-impl Watched {
+impl MonitoredStream {
     pub fn new(stream: BoxStream, activity: Arc<Activity>, metrics: &Metrics, of_client: Traffic) -> Self {
         let stream = Counted { stream, traffic: of_client };
         let stream = Counted { stream, traffic: metrics.counts.clients.clone() };
@@ -72,21 +71,21 @@ impl Watched {
         Err(io::Error::new(io::ErrorKind::InvalidData, "this port speaks no TLS with clients: use http://"))
     }
 
-    /// Reads the first bytes until they show the kind of the connection, and tells it to the [`Activity`].
-    pub async fn greeting(&mut self, metrics: &Metrics) -> io::Result<Greeting> {
-        let greeting = if self.begins_with(MEMBER_PREFACE).await? {
+    /// Reads the first bytes until they show the kind of the connection, and reports it to the [`Activity`].
+    pub async fn detect_kind(&mut self, metrics: &Metrics) -> io::Result<ConnectionKind> {
+        let connection_kind = if self.begins_with(MEMBER_PREFACE).await? {
             self.first.clear();
             self.stream.traffic = metrics.peers.incoming();
             self.stream.stream.traffic = Traffic::default();
-            Greeting::Member
+            ConnectionKind::Member
         } else if self.begins_with(HTTP2_PREFACE).await? {
             self.frames = Some(Frames::default());
-            Greeting::Http2
+            ConnectionKind::Http2
         } else {
-            Greeting::Http1
+            ConnectionKind::Http1
         };
-        self.activity.speaks(greeting);
-        Ok(greeting)
+        self.activity.set_kind(connection_kind);
+        Ok(connection_kind)
     }
 
     async fn begins_with(&mut self, preface: &[u8]) -> io::Result<bool> {
@@ -119,7 +118,7 @@ impl Watched {
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for MonitoredStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -137,7 +136,7 @@ impl AsyncRead for Watched {
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         let read = &mut buf.filled_mut()[before..];
         if !read.is_empty() {
-            self.activity.heard();
+            self.activity.note_received();
             if let Some(frames) = &mut self.frames {
                 frames.read(read)?;
             }
@@ -146,7 +145,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for MonitoredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
         Poll::Ready(Ok(self.wrote(written, cx)))

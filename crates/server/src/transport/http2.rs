@@ -20,8 +20,8 @@ use tokio::time::{Instant, Sleep};
 use super::Application;
 use super::activity::Activity;
 use super::connection::Requests;
-use super::greeting::Watched;
-use super::reply::Tracked;
+use super::greeting::MonitoredStream;
+use super::reply::TrackedBody;
 use bellwether_api::limits::{self, Limits};
 use bellwether_api::passing;
 use bellwether_base::env::clock::http_date;
@@ -30,7 +30,7 @@ use bellwether_base::env::clock::http_date;
 const MAX_QUEUED_BYTES: usize = 400 * 1024;
 /// Limit of streams that the server has reset and to which the client still sends. A client with more of them
 /// is cut off.
-const MAX_BROKEN_OFF: usize = 1024;
+const MAX_RESET_STREAMS: usize = 1024;
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -45,8 +45,8 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
         .max_concurrent_streams(limits.max_streams + limits::H2_REFUSED_STREAMS)
         .max_header_list_size(u32::try_from(limits.max_header_bytes).unwrap_or(u32::MAX))
         .max_send_buffer_size(MAX_QUEUED_BYTES)
-        .max_local_error_reset_streams(Some(MAX_BROKEN_OFF));
-    if let Some(memory) = limits.reset_memory {
+        .max_local_error_reset_streams(Some(MAX_RESET_STREAMS));
+    if let Some(memory) = limits.reset_stream_duration {
         builder.reset_stream_duration(memory);
     }
     builder
@@ -54,7 +54,7 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
 
 /// Serves the connection until it ends, or the client is gone, or, while the server drains, the current
 /// requests are answered.
-pub async fn serve<A: Application>(io: Watched, requests: &Requests<A>) {
+pub async fn serve<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
     // Here and below, an error is the client's fault, and h2 has already reported it to the client.
     let Ok(mut connection) = builder(requests.limits(), requests.activity().is_member()).handshake(io).await
     else {
@@ -82,13 +82,13 @@ pub async fn serve<A: Application>(io: Watched, requests: &Requests<A>) {
 
 /// Takes all requests that have arrived. Ready when the connection has ended.
 fn poll_accepted<A: Application>(
-    connection: &mut Connection<Watched, Bytes>,
+    connection: &mut Connection<MonitoredStream, Bytes>,
     requests: &Requests<A>,
     begun: &mut Vec<Work>,
     cx: &mut Context<'_>,
 ) -> Poll<()> {
     while let Some(Ok((request, reply))) = ready!(connection.poll_accept(cx)) {
-        let answer = requests.handle(request.map(Received));
+        let answer = requests.handle(request.map(Http2Body));
         begun.push(Box::pin(async move { drop(respond(answer, reply).await) }));
     }
     Poll::Ready(())
@@ -104,9 +104,9 @@ fn begin(works: &mut Vec<Work>) {
     }
 }
 
-/// Sends the answer, unless the client gives up first.
+/// Sends the response, unless the client resets the stream first.
 async fn respond(
-    answer: impl Future<Output = Response<Tracked>>,
+    answer: impl Future<Output = Response<TrackedBody>>,
     mut reply: SendResponse<Bytes>,
 ) -> Result<(), h2::Error> {
     let mut answer = pin!(answer);
@@ -136,7 +136,7 @@ fn add_date(headers: &mut HeaderMap) {
 }
 
 /// Sends the body at the pace of the client.
-async fn send(mut body: Tracked, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
+async fn send(mut body: TrackedBody, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
     loop {
         let frame = unless_reset(|cx| Pin::new(&mut body).poll_frame(cx), |cx| stream.poll_reset(cx));
         let frame = match frame.await? {
@@ -150,7 +150,7 @@ async fn send(mut body: Tracked, mut stream: SendStream<Bytes>) -> Result<(), h2
         match frame.into_data() {
             Ok(data) => {
                 if !data.is_empty() {
-                    room(&mut stream).await?;
+                    wait_for_capacity(&mut stream).await?;
                 }
                 let is_last = body.is_end_stream();
                 stream.send_data(data, is_last)?;
@@ -182,7 +182,7 @@ async fn unless_reset<T>(
 /// Waits until the client accepts more data on this stream. The stream asks for only one byte: all available
 /// data may then be queued, and a stream that waits does not reserve a part of the connection's window that
 /// others could use.
-async fn room(stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
+async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         match poll_fn(|cx| stream.poll_capacity(cx)).await {
@@ -195,9 +195,9 @@ async fn room(stream: &mut SendStream<Bytes>) -> Result<(), h2::Error> {
 }
 
 /// The body of a request.
-pub struct Received(RecvStream);
+pub struct Http2Body(RecvStream);
 
-impl HttpBody for Received {
+impl HttpBody for Http2Body {
     type Data = Bytes;
     type Error = h2::Error;
 
@@ -244,9 +244,10 @@ impl Pings {
                 self.sent = None;
             }
             ready!(self.timer.as_mut().poll(cx));
-            let (now, heard) = (Instant::now(), activity.heard_at());
+            let (now, heard) = (Instant::now(), activity.received_at());
             let next = match self.sent {
-                // All bytes from the client are a sign of life. The answer may be behind a long body.
+                // Any bytes from the client are a sign of life, because the ping's acknowledgement may be behind a long
+                // body.
                 Some(sent) => heard.max(sent) + self.timeout,
                 None => heard + self.interval,
             };

@@ -15,44 +15,44 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 
-/// Reading a longer rest costs more than a new connection.
+/// Draining more than this costs more than a new connection.
 const MAX_BYTES: usize = 64 * 1024;
 /// The time for the rest of the body. A slower client gets a reply that ends the connection.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request's body that returns to the connection if the handler does not read it to its end.
-pub struct Lent {
+pub struct DrainableBody {
     /// `None` only while the body is being returned.
     body: Option<Incoming>,
     back: Option<Arc<Mutex<Option<Incoming>>>>,
 }
 
 pub struct Leftover {
-    /// The place to which the body returns; `None` for a request without a body.
+    /// Receives the unread body from the handler; `None` for a request without a body.
     back: Option<Arc<Mutex<Option<Incoming>>>>,
-    /// True if the client sends its body only after it gets permission (RFC 9110, section 10.1.1).
-    asks_first: bool,
+    /// True if the client waits for `100 Continue` before it sends its body (RFC 9110, section 10.1.1).
+    expects_continue: bool,
 }
 
-pub fn lend(request: Request<Incoming>) -> (Request<Lent>, Leftover) {
+pub fn make_drainable(request: Request<Incoming>) -> (Request<DrainableBody>, Leftover) {
     let back = (!request.body().is_end_stream()).then(Arc::default);
-    let leftover = Leftover { back: back.clone(), asks_first: request.headers().contains_key(EXPECT) };
-    (request.map(|body| Lent { body: Some(body), back }), leftover)
+    let leftover = Leftover { back: back.clone(), expects_continue: request.headers().contains_key(EXPECT) };
+    (request.map(|body| DrainableBody { body: Some(body), back }), leftover)
 }
 
 impl Leftover {
     /// Reads the rest of the body when the reply is ready. Returns false if the connection cannot continue.
     pub async fn drain(self) -> bool {
         let Some(rest) = self.back.and_then(|back| back.lock().take()) else { return true };
-        if self.asks_first {
+        if self.expects_continue {
             return false;
         }
         let rest = Limited::new(rest, MAX_BYTES).collect();
-        matches!(tokio::time::timeout(PATIENCE, rest).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(DRAIN_TIMEOUT, rest).await, Ok(Ok(_)))
     }
 }
 
-impl Drop for Lent {
+impl Drop for DrainableBody {
     fn drop(&mut self) {
         if let (Some(back), Some(body)) = (&self.back, self.body.take())
             && !body.is_end_stream()
@@ -62,7 +62,7 @@ impl Drop for Lent {
     }
 }
 
-impl Body for Lent {
+impl Body for DrainableBody {
     type Data = Bytes;
     type Error = hyper::Error;
 

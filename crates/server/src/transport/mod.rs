@@ -1,4 +1,4 @@
-//! The accept loop, its limits, and the graceful end.
+//! The accept loop, its limits, and the graceful shutdown.
 //!
 //! [`serve`] owns the listeners and the task of every connection. Clients, members and scrapers share one
 //! port: the first bytes of a connection tell whether it speaks HTTP/1.1 or HTTP/2, and whether it comes from
@@ -7,7 +7,7 @@
 //! - [`connection`] runs a connection on the right thread.
 //! - [`activity`] knows what a connection is doing, and its deadline.
 //! - [`frames`] checks the frames of HTTP/2 clients, and [`probes`] holds some of their pings back.
-//! - [`place`] keeps one client from taking all connections, and [`responses`] counts what clients get.
+//! - [`slot`] keeps one client from taking all connections, and [`responses`] counts what clients get.
 //! - [`websocket`] turns WebSockets into requests.
 //!
 //! `axum::serve` would not do, because it has no timers and no limits. Ours are in [`bellwether_api::limits`].
@@ -27,7 +27,7 @@ mod frames;
 mod greeting;
 mod http2;
 mod leftover;
-mod place;
+mod slot;
 mod probes;
 mod reply;
 mod reserve;
@@ -51,7 +51,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use activity::{Activity, Busy};
+use activity::{Activity, InflightRequests};
 use bellwether_api::limits::Limits;
 use bellwether_api::terms::Life;
 use bellwether_api::{ReplyBody, RequestBody};
@@ -60,8 +60,8 @@ use bellwether_base::env::net::{Audience, BoxStream, Listener, Remote};
 use bellwether_base::env::{Security, Threads};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
-use connection::Arrival;
-use place::Place;
+use connection::AcceptedConnection;
+use slot::Slot;
 use reserve::Reserve;
 
 /// The pause after a failed accept, which usually means that no file descriptor is free. It is long enough
@@ -75,9 +75,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time between two warnings about the limit of connections, so that clients cannot flood the log.
 const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The two steps of a server's end.
+/// The two phases of a server's shutdown.
 #[derive(Default)]
-struct Ending {
+struct Shutdown {
     /// New requests are refused, and current requests finish.
     draining: CancellationToken,
     /// Replies that are already written are sent, and then every connection closes.
@@ -114,7 +114,7 @@ pub trait Application: Send + Sync + 'static {
     }
 
     /// When this is cancelled, the connections of clients end after their current requests, but members are served.
-    fn dismissal(&self) -> Option<&CancellationToken> {
+    fn client_shutdown(&self) -> Option<&CancellationToken> {
         None
     }
 
@@ -197,10 +197,10 @@ struct Server<A> {
     app: A,
     limits: Limits,
     metrics: Arc<Metrics>,
-    busy: Busy,
+    busy: InflightRequests,
     threads: Threads,
     security: Security,
-    ending: Ending,
+    ending: Shutdown,
 }
 
 impl<A> Server<A> {
@@ -220,7 +220,7 @@ pub async fn serve<A: Application>(
     security: Security,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
-    let (busy, ending) = (Busy::default(), Ending::default());
+    let (busy, ending) = (InflightRequests::default(), Shutdown::default());
     let server = Arc::new(Server { app, limits, metrics, busy, threads, security, ending });
     let mut connections = Connections::default();
     let mut accepts = true;
@@ -258,7 +258,7 @@ pub async fn serve<A: Application>(
 struct Connections {
     tasks: JoinSet<()>,
     reserve: Reserve,
-    /// For each kind of [`Exhausted`].
+    /// The time of the last warning, for each kind of [`Exhausted`].
     warned_at: [Option<Instant>; 2],
 }
 
@@ -272,8 +272,8 @@ impl Connections {
         server: &Arc<Server<A>>,
     ) {
         let Limits { max_connections, reserved_connections, .. } = server.limits;
-        let place = Place::new(server.metrics.clients.usage_of(address.ip()), max_connections);
-        let refusal = place.take().err();
+        let slot = Slot::new(server.metrics.clients.usage_of(address.ip()), max_connections);
+        let refusal = slot.take().err();
         if let Some(refusal) = refusal {
             self.warn(refusal, address, max_connections);
             if !self.reserve.make_room(reserved_connections) {
@@ -284,12 +284,12 @@ impl Connections {
         }
 
         let activity = Activity::new(server.busy.clone(), &server.ending.draining);
-        let arrival =
-            Arrival { stream, address, settings, accepted_on: Handle::current().id(), place: place.clone() };
-        let running = connection::run(arrival, server.clone(), activity.clone());
+        let accepted =
+            AcceptedConnection { stream, address, settings, accepted_on: Handle::current().id(), slot: slot.clone() };
+        let running = connection::run(accepted, server.clone(), activity.clone());
         let task = self.tasks.spawn_on(running, &server.threads.next_serving());
         if refusal.is_some() {
-            self.reserve.add(activity, place, task);
+            self.reserve.add(activity, slot, task);
         }
         server.set_open(self.tasks.len());
     }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The whole frame. gRPC for Go always uses this payload.
 pub const PROBE: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
-/// The place of a frame's type, and a type that no specification has. h2 skips such a frame.
+/// The offset of a frame's type, and a type that no specification has. h2 skips such a frame.
 const TYPE_AT: usize = 3;
 const UNKNOWN_TYPE: u8 = 0xfe;
 
@@ -28,8 +28,8 @@ const ANSWER_AFTER_BYTES: usize = 16 << 10;
 /// A client with fewer requests than one in this time gets every answer at once.
 const ANSWER_AFTER: Duration = Duration::from_secs(1);
 
-/// The client takes the time until an answer for the round trip. It averages its first ten, so a late answer among
-/// them would keep its window small for long. Afterwards, it forgets a late answer within two round trips.
+/// The client uses the time until the acknowledgement as its RTT. It averages its first ten samples, so a late one
+/// among them would keep its window small for long. Afterwards, it forgets a late sample within two round trips.
 pub const FIRST_PROBES: usize = 10;
 
 /// The probes of one connection.

@@ -11,13 +11,13 @@ use bellwether_api::ReplyBody;
 use bellwether_base::clients::Held;
 
 /// A reply's body. The request counts as current until this body is dropped.
-pub struct Tracked {
+pub struct TrackedBody {
     body: ReplyBody,
     guard: Guard,
     _share: Option<Held>,
 }
 
-impl Tracked {
+impl TrackedBody {
     pub fn new(body: ReplyBody, mut guard: Guard) -> Self {
         if matches!(body, ReplyBody::Transfer(_)) {
             guard.become_transfer();
@@ -30,7 +30,7 @@ impl Tracked {
     }
 }
 
-impl HttpBody for Tracked {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 

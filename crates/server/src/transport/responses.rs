@@ -1,9 +1,9 @@
 //! Decides what each response to a client says about the node, whichever layer has made it.
 //!
-//! The rule knows no causes, so it also covers faults that nobody has foreseen: a status of 429 or 5xx, or no response
-//! within a second, is a failure unless the client has asked for it. For example, a follower's 503 for a write that it
-//! must not forward is marked [`ByDesign`], but the same status because of a limit is not. Any other error is the
-//! client's, unless it is an answer, such as that a key is missing.
+//! The rule ignores causes, so it also covers unforeseen faults: a status of 429 or 5xx, or no response within a
+//! second, is a failure unless the client has asked for it. For example, a follower's 503 for a write that it must not
+//! forward is marked [`ByDesign`], but the same status because of a limit is not. Any other error counts against the
+//! client, unless it is a normal result, such as a missing key.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use bellwether_node::session::FAIR_TIMEOUT;
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// A client's request without a response yet. If it is dropped, the client has given up.
-pub struct Unanswered {
+pub struct PendingRequest {
     /// `None` once the request is counted.
     metrics: Option<Arc<Metrics>>,
     client: IpAddr,
@@ -44,7 +44,7 @@ pub enum Purpose {
     Check,
 }
 
-impl Unanswered {
+impl PendingRequest {
     pub fn new<B>(metrics: Arc<Metrics>, client: IpAddr, request: &Request<B>, purpose: Purpose) -> Self {
         let has_token = Head { headers: request.headers(), remote: None }.token().is_some();
         Self { metrics: Some(metrics), client, began: Instant::now(), has_token, purpose }
@@ -64,7 +64,7 @@ impl Unanswered {
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT if code.is_none() => {
                 self.failure_after(ABANDONED_AFTER).or(Some(Service::ClientError(self.client)))
             }
-            _ if is_answer(status, code, is_by_design) => Some(Service::Served),
+            _ if is_normal_result(status, code, is_by_design) => Some(Service::Served),
             _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
                 Some(Service::ClientError(self.client))
             }
@@ -88,7 +88,7 @@ impl Unanswered {
     }
 }
 
-impl Drop for Unanswered {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         if self.metrics.is_some() {
             self.count(NO_RESPONSE, self.failure_after(ABANDONED_AFTER));
@@ -97,13 +97,13 @@ impl Drop for Unanswered {
 }
 
 /// Whether a correct client gets this response in its normal work.
-fn is_answer(status: StatusCode, code: Option<Code>, is_by_design: bool) -> bool {
+fn is_normal_result(status: StatusCode, code: Option<Code>, is_by_design: bool) -> bool {
     match (code, status) {
         // The lock and election services report a lost race as `Unknown`.
         (Some(code), _) => {
             matches!(code, Code::Ok | Code::Unknown | Code::Aborted | Code::AlreadyExists | Code::Cancelled)
         }
-        // A missing key is one, but a wrong path or a lease that has ended is not.
+        // A missing key is a normal result, but a wrong path or an expired lease is not.
         (None, StatusCode::NOT_FOUND) => is_by_design,
         (None, StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED) => true,
         (None, status) => status < StatusCode::BAD_REQUEST,

@@ -40,7 +40,7 @@ use bellwether_api::FromSocket;
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// Most messages are shorter. The default is 128 KiB for each connection.
 const READ_BUFFER_BYTES: usize = 4 << 10;
-/// The text that a server adds to the client's key (RFC 6455, section 1.3).
+/// The GUID that a server appends to the client's key (RFC 6455, section 1.3).
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BEARER: HeaderValue = HeaderValue::from_static("Bearer");
 
@@ -124,7 +124,7 @@ impl Socket {
     }
 }
 
-/// The answer to the client's key. It shows that the server knows WebSockets.
+/// Computes `Sec-WebSocket-Accept` from the client's key. It shows that the server supports WebSockets.
 fn accepted(key: &HeaderValue) -> Option<HeaderValue> {
     let mut hash = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     hash.update(key.as_bytes());

@@ -1,4 +1,4 @@
-//! The questions that a pod asks the Kubernetes API about its StatefulSet, and about the set's volume claims.
+//! A pod's requests to the Kubernetes API about its StatefulSet and the set's volume claims.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use bellwether_node::config::Pod;
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for which a start waits for an API that fails. A new role takes a moment to have effect.
+/// How long a booting node retries a failing API. A new role takes a moment to have effect.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// An answer without the object that was asked for.
+/// A response without the requested object.
 #[derive(Debug, thiserror::Error)]
 #[error("{url} answered with status {status}: {message}")]
 struct Refusal {
@@ -29,7 +29,7 @@ struct Refusal {
 #[derive(Default)]
 pub struct Scale {
     pub size: u32,
-    /// It differs between two StatefulSets of the same name.
+    /// Distinguishes two StatefulSets of the same name.
     pub uid: String,
     /// In RFC 3339 and UTC, so that times can be compared as strings.
     pub created: String,
@@ -42,13 +42,13 @@ pub struct Claim {
     pub created: String,
 }
 
-/// The status with which the API has refused a question, if it has answered at all.
+/// The status with which the API has refused a request, if it has responded at all.
 pub fn refusal_status(error: &anyhow::Error) -> Option<StatusCode> {
     StatusCode::from_u16(error.downcast_ref::<Refusal>()?.status).ok()
 }
 
-/// Whether the set or its namespace only waits for the pods to end. The role of an earlier chart does not allow these
-/// questions.
+/// Whether the set or its namespace is being deleted and only waits for the pods to end. The role of an earlier chart
+/// does not allow these requests.
 pub async fn is_being_deleted(pod: &Pod) -> bool {
     let set = format!("statefulsets/{}", pod.set);
     let (set, namespace) =
@@ -89,7 +89,7 @@ pub async fn scale_and_claims(pod: &Pod) -> anyhow::Result<(Scale, Vec<Claim>)> 
     Ok((scale, claims.collect()))
 }
 
-/// Repeats a question for as long as a start may wait.
+/// Retries a request until `START_TIMEOUT` has passed.
 pub async fn retry<T, F: Future<Output = anyhow::Result<T>>>(attempt: impl Fn() -> F) -> anyhow::Result<T> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {

@@ -1,8 +1,8 @@
 //! Makes the restore in a pod's init container happen once, although that runs at each start of each pod.
 //!
 //! A rollback or a repeated apply brings the init container back long after the restore, perhaps together with an empty
-//! volume. So the record lies beside the backups. Each line has the UID of a StatefulSet of this name, and then `begun`,
-//! `ignored`, or the backup that it has restored.
+//! volume. So the record is kept beside the backups. Each line has the UID of a StatefulSet of this name, and then
+//! `begun`, `ignored`, or the backup that it has restored.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -19,7 +19,7 @@ use super::api::{self, Claim, Scale};
 
 const HAS_DATA: &str = "this pod has the data of a member, and starts with that";
 
-/// In the data directory, after a restore was asked of a running cluster.
+/// A marker in the data directory: a restore was requested for a running cluster, and ignored.
 const IGNORED_FILE: &str = "restore-ignored";
 /// The chart sets it for as long as its value `restore` is set.
 const REQUEST_VARIABLE: &str = "RESTORE_REQUESTED";
@@ -64,7 +64,7 @@ impl RestoreRecord {
         Ok(Self { path, file, uid: uid.to_owned(), backup: backup.to_owned(), lines })
     }
 
-    /// Says that the restore is complete.
+    /// Records that the restore is complete.
     pub fn save(self) -> anyhow::Result<()> {
         self.append(&self.backup)
     }
@@ -82,13 +82,13 @@ impl RestoreRecord {
         self.events().any(|event| event == (&self.uid, BEGUN))
     }
 
-    fn earlier(&self) -> Earlier {
+    fn earlier(&self) -> PriorRestore {
         if self.events().any(|(uid, event)| uid == self.uid && event != BEGUN) {
-            Earlier::SameSet
+            PriorRestore::SameSet
         } else if self.events().any(|(_, event)| event == self.backup) {
-            Earlier::SameBackup
+            PriorRestore::SameBackup
         } else {
-            Earlier::Nothing
+            PriorRestore::Nothing
         }
     }
 
@@ -99,7 +99,7 @@ impl RestoreRecord {
 
 /// The earlier restores under this name, according to the record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Earlier {
+enum PriorRestore {
     Nothing,
     /// Another StatefulSet has restored this backup. It may have been replaced without its pods, to change a field.
     SameBackup,
@@ -133,9 +133,9 @@ pub async fn plan_restore(
         Err(error) => return Err(error),
     };
 
-    // A crash has come between the restore and its record. If this fails, too, the next start tries again.
+    // Detects a crash between the restore and its record. If saving fails, too, the next boot tries again.
     let earlier = record.earlier();
-    if has_member && earlier != Earlier::SameSet && record.has_begun() {
+    if has_member && earlier != PriorRestore::SameSet && record.has_begun() {
         let _ = record.save();
         return Ok(RestorePlan::Skip(HAS_DATA));
     }
@@ -149,7 +149,7 @@ pub async fn plan_restore(
     };
 
     // A member starts even if this cannot be noted.
-    if has_member && earlier != Earlier::SameSet {
+    if has_member && earlier != PriorRestore::SameSet {
         let _ = File::create(config.data_dir.join(IGNORED_FILE));
         let _ = record.append(IGNORED);
     }
@@ -161,7 +161,7 @@ fn reason_to_skip(
     scale: &Scale,
     claims: &[Claim],
     has_member: bool,
-    earlier: Earlier,
+    earlier: PriorRestore,
 ) -> anyhow::Result<Option<&'static str>> {
     let in_use = || {
         let names: Vec<&str> = claims.iter().map(|claim| claim.name.as_str()).collect();
@@ -176,17 +176,17 @@ fn reason_to_skip(
     if has_member {
         // A set that is installed on an old volume must not pass its data off as that of the backup.
         let is_left_over = |claim: &Claim| claim.ordinal == pod.ordinal && claim.created < scale.created;
-        let is_unknown = earlier == Earlier::Nothing && claims.iter().any(is_left_over);
+        let is_unknown = earlier == PriorRestore::Nothing && claims.iter().any(is_left_over);
         return if is_unknown { Err(in_use()) } else { Ok(Some(HAS_DATA)) };
     }
     match (earlier, other) {
-        (Earlier::SameSet, _) if is_alone => bail!(
+        (PriorRestore::SameSet, _) if is_alone => bail!(
             "this StatefulSet has restored a backup before, and its only pod has lost its volume since. To restore again, uninstall the release, delete its claim, and install it anew"
         ),
-        (Earlier::SameSet, _) | (Earlier::SameBackup, Some(_)) => {
+        (PriorRestore::SameSet, _) | (PriorRestore::SameBackup, Some(_)) => {
             Ok(Some("other claims may hold the restored cluster, so this pod joins that"))
         }
-        (Earlier::Nothing, Some(_)) => Err(in_use()),
+        (PriorRestore::Nothing, Some(_)) => Err(in_use()),
         (_, None) if !is_alone => {
             bail!("a restore needs a StatefulSet of one pod; add the others afterwards")
         }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     /// The set was created at time 5. Each claim is given by its time.
-    fn decide(size: u32, claims: &[u32], has_member: bool, earlier: Earlier) -> &'static str {
+    fn decide(size: u32, claims: &[u32], has_member: bool, earlier: PriorRestore) -> &'static str {
         let pod = Pod::of("kv-0", Some("http://kv-0.members:4000")).expect("a pod");
         let scale = Scale { size, created: "5".to_owned(), ..Scale::default() };
         let claim =
@@ -214,21 +214,21 @@ mod tests {
 
     #[test]
     fn only_a_new_set_of_one_pod_restores() {
-        assert_eq!(decide(1, &[5], false, Earlier::Nothing), "restores");
+        assert_eq!(decide(1, &[5], false, PriorRestore::Nothing), "restores");
         assert_eq!(
-            decide(1, &[1], false, Earlier::Nothing),
+            decide(1, &[1], false, PriorRestore::Nothing),
             "restores",
             "the claim of a failed attempt is empty"
         );
-        assert_eq!(decide(3, &[5], false, Earlier::Nothing), "refuses");
+        assert_eq!(decide(3, &[5], false, PriorRestore::Nothing), "refuses");
         assert_eq!(
-            decide(1, &[5, 1], false, Earlier::Nothing),
+            decide(1, &[5, 1], false, PriorRestore::Nothing),
             "refuses",
             "another claim may hold a cluster"
         );
-        assert_eq!(decide(1, &[1], true, Earlier::Nothing), "refuses", "the data is from an earlier release");
+        assert_eq!(decide(1, &[1], true, PriorRestore::Nothing), "refuses", "the data is from an earlier release");
         assert_eq!(
-            decide(1, &[5, 5, 5], true, Earlier::Nothing),
+            decide(1, &[5, 5, 5], true, PriorRestore::Nothing),
             "skips",
             "the value is added to a running release"
         );
@@ -236,12 +236,12 @@ mod tests {
 
     #[test]
     fn a_rollback_does_not_restore_again() {
-        assert_eq!(decide(1, &[1, 2, 2], true, Earlier::SameBackup), "skips", "only the set was replaced");
-        assert_eq!(decide(1, &[5], false, Earlier::SameBackup), "restores", "a new installation");
-        assert_eq!(decide(1, &[1, 6, 6], true, Earlier::SameSet), "skips");
-        assert_eq!(decide(1, &[9, 6, 6], false, Earlier::SameSet), "skips", "the other members refill it");
+        assert_eq!(decide(1, &[1, 2, 2], true, PriorRestore::SameBackup), "skips", "only the set was replaced");
+        assert_eq!(decide(1, &[5], false, PriorRestore::SameBackup), "restores", "a new installation");
+        assert_eq!(decide(1, &[1, 6, 6], true, PriorRestore::SameSet), "skips");
+        assert_eq!(decide(1, &[9, 6, 6], false, PriorRestore::SameSet), "skips", "the other members catch it up");
         assert_eq!(
-            decide(1, &[9], false, Earlier::SameSet),
+            decide(1, &[9], false, PriorRestore::SameSet),
             "refuses",
             "it would silently lose the later writes"
         );

@@ -1,8 +1,8 @@
 //! Chooses the moment at which a pod that Kubernetes stops really ends.
 //!
 //! A StatefulSet with parallel pod management deletes a pod without regard to the others, and nothing can refuse that.
-//! But the pod may use its grace period: it serves and votes until the cluster can do without it. For example, an update
-//! while `kv-0` is down deletes `kv-2`, which waits for `kv-0`. Kubernetes deletes `kv-1` only after that.
+//! But the pod may use its grace period: it serves and votes until the quorum no longer needs it. For example, an
+//! update while `kv-0` is down deletes `kv-2`, which waits for `kv-0`. Kubernetes deletes `kv-1` only after that.
 
 use std::time::Duration;
 
@@ -124,13 +124,13 @@ async fn wait(node: &Node, pod: &Pod) -> Option<Departure> {
     }
 }
 
-/// The API's answers about the StatefulSet since the stop began.
+/// The state of the StatefulSet, as the API has reported it since the stop began.
 #[derive(Default)]
 struct SetState {
     size: Option<u32>,
-    /// That of the last question.
+    /// The error of the last request.
     error: Option<anyhow::Error>,
-    /// The time from which the set counts as deleted, if every answer until then says so.
+    /// The time from which the set counts as deleted, if every response until then says so.
     gone_at: Option<Instant>,
     asked_at: Option<Instant>,
 }
@@ -190,7 +190,7 @@ fn later_voters(pod: &Pod, voters: &[VoterState]) -> u32 {
     voters.iter().map(|voter| u32::from(pod.ordinal_of(&voter.name) > Some(pod.ordinal))).sum()
 }
 
-/// `size` is `None` if the API has not told it.
+/// Decides the next step of a stopping pod. `size` is `None` if the API has not reported it.
 fn next_step(pod: &Pod, size: Option<u32>, voters: &[VoterState]) -> Step {
     debug_assert_ne!(size, Some(0), "a set without pods has no quorum to keep");
     let leaves = size.is_some_and(|size| pod.ordinal >= size);
@@ -251,7 +251,7 @@ fn announce(node: &Node, pod: &Pod, step: &Step) {
             tracing::info!("Not stopping yet: {} must leave the cluster first", leaving.join(" and "));
         }
         Step::AwaitSize => {
-            tracing::info!("Not stopping yet: Kubernetes has not told the size of the StatefulSet")
+            tracing::info!("Not stopping yet: Kubernetes has not reported the size of the StatefulSet")
         }
         Step::Stop | Step::Leave => {}
     }

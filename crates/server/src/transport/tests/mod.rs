@@ -109,7 +109,7 @@ impl Running {
     }
 
     /// Returns a connection that has served one request and stays open.
-    async fn greeted(&self) -> BoxStream {
+    async fn kept_alive(&self) -> BoxStream {
         let mut client = self.connect().await;
         client.write_all(HELLO).await.expect("sent");
         read_hello(&mut client).await;
@@ -137,7 +137,7 @@ impl Running {
 }
 
 /// Limits without deadlines, so that a machine that pauses for a minute does not end a test's connections.
-fn patient() -> Limits {
+fn no_deadlines() -> Limits {
     const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
     Limits {
         first_byte_timeout: NEVER,
@@ -202,7 +202,7 @@ fn request(path: &str, content_type: &str) -> http::Request<http_body_util::Empt
 
 #[tokio::test]
 async fn both_http_versions_on_one_port() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let mut one = running.connect().await;
     for _ in 0..2 {
         one.write_all(HELLO).await.expect("sent");
@@ -218,7 +218,7 @@ const HTTP2_HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\
 
 #[tokio::test]
 async fn a_preface_in_pieces_is_one() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let mut client = running.connect().await;
     for piece in HTTP2_HELLO.chunks(5) {
         client.write_all(piece).await.expect("sent");
@@ -231,8 +231,8 @@ async fn a_preface_in_pieces_is_one() {
 }
 
 #[tokio::test]
-async fn what_only_begins_like_http2_is_http1() {
-    let running = start(patient()).await;
+async fn a_partial_http2_preface_is_http1() {
+    let running = start(no_deadlines()).await;
     let mut client = running.connect().await;
     client.write_all(b"PRI / HTTP/1.1\r\nConnection: close\r\n\r\n").await.expect("sent");
     let reply = read_all(&mut client).await;
@@ -241,8 +241,8 @@ async fn what_only_begins_like_http2_is_http1() {
 
 /// Over HTTP/2, pings tell a client that is gone from a client that only waits.
 #[tokio::test]
-async fn who_answers_no_ping_is_cut_off_and_who_answers_stays() {
-    let running = start(Limits { ping_interval: SHORT, ping_timeout: SHORT, ..patient() }).await;
+async fn only_a_client_that_ignores_pings_is_cut_off() {
+    let running = start(Limits { ping_interval: SHORT, ping_timeout: SHORT, ..no_deadlines() }).await;
     let mut waiting = http2(&running).await;
     let call = waiting.send_request(request(KEEP_ALIVE, "application/grpc")).await.expect("served");
     for _ in 0..2 {
@@ -258,7 +258,7 @@ async fn who_answers_no_ping_is_cut_off_and_who_answers_stays() {
 
 #[tokio::test]
 async fn a_silent_client_is_cut_off() {
-    let running = start(Limits { first_byte_timeout: SHORT, ..patient() }).await;
+    let running = start(Limits { first_byte_timeout: SHORT, ..no_deadlines() }).await;
     let mut silent = running.connect().await;
     assert_eq!(read_all(&mut silent).await, "");
     assert_eq!(running.refused("silent_connection"), 1);
@@ -266,7 +266,7 @@ async fn a_silent_client_is_cut_off() {
 
 #[tokio::test]
 async fn a_client_that_does_not_finish_its_head_is_cut_off() {
-    let running = start(Limits { header_read_timeout: SHORT, ..patient() }).await;
+    let running = start(Limits { header_read_timeout: SHORT, ..no_deadlines() }).await;
     let mut slow = running.connect().await;
     slow.write_all(b"GET / HTTP/1.1\r\nHo").await.expect("sent");
     assert_eq!(read_all(&mut slow).await, "");
@@ -282,7 +282,7 @@ async fn a_client_that_does_not_finish_its_handshake_is_cut_off() {
     let own = Certificates { cert, key, trusted_ca: None, crl: None };
     let config = TlsConfig { clients: Some(own.clone()), members: Some(own), ..TlsConfig::default() };
     let security = Security { tls: Tls::load(&config).expect("good files"), ..Security::default() };
-    let running = start_with(Limits { header_read_timeout: SHORT, ..patient() }, security).await;
+    let running = start_with(Limits { header_read_timeout: SHORT, ..no_deadlines() }, security).await;
     let mut slow = running.connect().await;
     slow.write_all(&[tls::FIRST_BYTE, 3, 1]).await.expect("sent");
     assert_eq!(read_all(&mut slow).await, "");
@@ -291,7 +291,7 @@ async fn a_client_that_does_not_finish_its_handshake_is_cut_off() {
 
 #[tokio::test]
 async fn a_request_that_never_ends_is_cut_off_and_a_call_is_not() {
-    let running = start(Limits { request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
     let mut peer = member(&running).await;
     let call = request("/bellwether.peer.v1.Peer/Append", "application/grpc");
     let mut call = peer.send_request(call).await.expect("served").into_body();
@@ -306,7 +306,7 @@ async fn a_request_that_never_ends_is_cut_off_and_a_call_is_not() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_and_a_used_one_served() {
-    let limits = Limits { idle_timeout: SHORT, ..patient() };
+    let limits = Limits { idle_timeout: SHORT, ..no_deadlines() };
     let running = start(limits).await;
     let mut stream = running.connect().await;
     stream.write_all(HELLO).await.expect("sent");
@@ -316,9 +316,9 @@ async fn an_idle_connection_is_closed_and_a_used_one_served() {
 
 #[tokio::test]
 async fn past_the_cap_clients_hear_503_and_members_are_served() {
-    let limits = Limits { max_connections: 1, reserved_connections: 1, ..patient() };
+    let limits = Limits { max_connections: 1, reserved_connections: 1, ..no_deadlines() };
     let running = start(limits).await;
-    let _first = running.greeted().await;
+    let _first = running.kept_alive().await;
 
     let mut second = running.connect().await;
     second.write_all(HELLO).await.expect("sent");
@@ -344,9 +344,9 @@ async fn past_the_cap_clients_hear_503_and_members_are_served() {
 
 #[tokio::test]
 async fn in_the_reserve_a_client_is_served_once_others_have_gone() {
-    let limits = Limits { max_connections: 1, reserved_connections: 1, ..patient() };
+    let limits = Limits { max_connections: 1, reserved_connections: 1, ..no_deadlines() };
     let running = start(limits).await;
-    let first = running.greeted().await;
+    let first = running.kept_alive().await;
     let mut client = http2(&running).await;
     let mut ask = async || client.send_request(request("/", "text/plain")).await.expect("answered").status();
     assert_eq!(ask().await, 503);
@@ -355,11 +355,11 @@ async fn in_the_reserve_a_client_is_served_once_others_have_gone() {
     assert_eq!(ask().await, 200);
 }
 
-/// Clients put all requests on one connection, and waiting calls must not keep the others from an answer.
+/// Clients put all requests on one connection, and waiting calls must not block the responses to the others.
 #[tokio::test]
 async fn beyond_the_streams_of_a_connection_there_is_an_answer() {
     const STREAMS: usize = 5;
-    let running = start(Limits { max_streams: STREAMS as u32, ..patient() }).await;
+    let running = start(Limits { max_streams: STREAMS as u32, ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let mut waiting = Vec::new();
     for _ in 0..STREAMS {
@@ -377,9 +377,9 @@ async fn beyond_the_streams_of_a_connection_there_is_an_answer() {
 /// Unknown connections that stay silent, however many they are, do not keep a member out.
 #[tokio::test]
 async fn in_the_reserve_a_newcomer_takes_a_silent_stranger_s_place() {
-    let limits = Limits { max_connections: 1, reserved_connections: 2, ..patient() };
+    let limits = Limits { max_connections: 1, reserved_connections: 2, ..no_deadlines() };
     let running = start(limits).await;
-    let _first = running.greeted().await;
+    let _first = running.kept_alive().await;
     let mut peer = member(&running).await;
     let append = request("/bellwether.peer.v1.Peer/Append", "application/grpc");
     let _stream = peer.send_request(append).await.expect("served");
@@ -402,9 +402,9 @@ async fn in_the_reserve_a_newcomer_takes_a_silent_stranger_s_place() {
 #[tokio::test]
 async fn at_the_limit_idle_connections_make_room() {
     let limits =
-        Limits { max_connections: 1, first_byte_timeout: SHORT, idle_timeout_when_full: SHORT, ..patient() };
+        Limits { max_connections: 1, first_byte_timeout: SHORT, idle_timeout_when_full: SHORT, ..no_deadlines() };
     let running = start(limits).await;
-    let mut idle = running.greeted().await;
+    let mut idle = running.kept_alive().await;
     let mut newcomer = running.connect().await;
     newcomer.write_all(HELLO).await.expect("sent");
     assert!(read_all(&mut newcomer).await.starts_with("HTTP/1.1 503"));
@@ -418,7 +418,7 @@ async fn at_the_limit_idle_connections_make_room() {
 /// Only members, and a few paths, have streams that may last. Any client can send a header.
 #[tokio::test]
 async fn a_client_does_not_stay_for_ever_by_calling_itself_grpc() {
-    let running = start(Limits { request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
     let mut client = running.connect().await;
     let slow = b"GET /slow HTTP/1.1\r\nHost: a\r\nContent-Type: application/grpc\r\n\r\n";
     client.write_all(slow).await.expect("sent");
@@ -433,7 +433,7 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 #[tokio::test]
 async fn an_endless_call_has_no_deadline() {
-    let running = start(Limits { request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let call = request(KEEP_ALIVE, "application/grpc");
     let mut call = client.send_request(call).await.expect("served").into_body();
@@ -450,7 +450,7 @@ async fn an_endless_call_has_no_deadline() {
 
 #[tokio::test]
 async fn over_http1_an_endless_call_has_no_deadline_either() {
-    let running = start(Limits { request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
     let mut client = running.connect().await;
     client
         .write_all(b"GET /v3lockpb.Lock/Lock HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
@@ -466,17 +466,17 @@ async fn over_http1_an_endless_call_has_no_deadline_either() {
 }
 
 #[tokio::test]
-async fn who_does_not_read_an_endless_reply_is_cut_off_and_who_reads_is_not() {
+async fn only_an_unread_endless_reply_is_cut_off() {
     only_an_unread_reply_is_cut_off(WATCH).await;
 }
 
 #[tokio::test]
-async fn who_does_not_read_a_download_is_cut_off_and_who_reads_is_not() {
+async fn only_an_unread_download_is_cut_off() {
     only_an_unread_reply_is_cut_off(SNAPSHOT).await;
 }
 
 async fn only_an_unread_reply_is_cut_off(path: &str) {
-    let running = start(Limits { unread_timeout: SHORT, request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { unread_timeout: SHORT, request_life: SHORT, ..no_deadlines() }).await;
     let mut reader = http2(&running).await;
     let reading = reader.send_request(request(path, "application/grpc")).await.expect("served");
     let read = tokio::spawn(async move {
@@ -501,9 +501,9 @@ async fn only_an_unread_reply_is_cut_off(path: &str) {
 /// Beyond the limit of connections, an endless call gets no more rights than any other request of a client.
 #[tokio::test]
 async fn an_endless_call_has_no_rights_of_a_member() {
-    let limits = Limits { max_connections: 1, reserved_connections: 1, ..patient() };
+    let limits = Limits { max_connections: 1, reserved_connections: 1, ..no_deadlines() };
     let running = start(limits).await;
-    let _first = running.greeted().await;
+    let _first = running.kept_alive().await;
     let mut client = http2(&running).await;
     let call = request(KEEP_ALIVE, "application/grpc");
     assert_eq!(client.send_request(call).await.expect("answered").status(), 503);
@@ -512,7 +512,7 @@ async fn an_endless_call_has_no_rights_of_a_member() {
 /// Such a reply does not need the body, so it may be ready before the body arrives.
 #[tokio::test]
 async fn a_connection_outlives_a_refused_request_or_its_end_is_announced() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n";
     let mut client = running.connect().await;
     for _ in 0..20 {
@@ -529,7 +529,7 @@ async fn a_connection_outlives_a_refused_request_or_its_end_is_announced() {
 
 #[tokio::test]
 async fn a_huge_head_is_refused() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let mut stream = running.connect().await;
     let head = format!(
         "GET / HTTP/1.1\r\nHost: a\r\nX: {}\r\n\r\n",

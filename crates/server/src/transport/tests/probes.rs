@@ -50,7 +50,7 @@ async fn with_held_probe(running: &Running) -> BoxStream {
 
 #[tokio::test]
 async fn a_held_probe_is_answered_during_a_download() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let mut client = with_held_probe(&running).await;
     let download = frame(HEADERS, END_STREAM | END_HEADERS, 1, &get_fields(SNAPSHOT));
     client.write_all(&download).await.expect("sent");
@@ -59,7 +59,7 @@ async fn a_held_probe_is_answered_during_a_download() {
 
 #[tokio::test]
 async fn an_idle_client_gets_its_answer_after_the_server_s_ping() {
-    let running = start(Limits { ping_interval: Duration::from_secs(1), ..patient() }).await;
+    let running = start(Limits { ping_interval: Duration::from_secs(1), ..no_deadlines() }).await;
     let mut client = with_held_probe(&running).await;
     assert_eq!(next(&mut client, PING, ACK).await, PROBE_PAYLOAD);
 }
@@ -67,7 +67,7 @@ async fn an_idle_client_gets_its_answer_after_the_server_s_ping() {
 /// The probe becomes due while the client is within a frame, and then within a header block.
 #[tokio::test]
 async fn a_held_probe_never_interrupts_what_the_client_sends() {
-    let running = start(patient()).await;
+    let running = start(no_deadlines()).await;
     let fields = get_fields("/");
     let (first, rest) = fields.split_at(3);
     let split = [frame(HEADERS, END_STREAM, 3, first), frame(CONTINUATION, END_HEADERS, 3, rest)].concat();

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn stopping_does_not_wait_for_endless_calls() {
-    let running = start(Limits { drain_timeout: Duration::from_secs(3600), ..patient() }).await;
+    let running = start(Limits { drain_timeout: Duration::from_secs(3600), ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let call = request(KEEP_ALIVE, "application/grpc");
     let mut call = client.send_request(call).await.expect("served").into_body();
@@ -15,8 +15,8 @@ async fn stopping_does_not_wait_for_endless_calls() {
 
 #[tokio::test]
 async fn stopping_waits_for_requests_under_way() {
-    let running = start(patient()).await;
-    let mut idle = running.greeted().await;
+    let running = start(no_deadlines()).await;
+    let mut idle = running.kept_alive().await;
     let mut silent = running.connect().await;
     let mut peer = member(&running).await;
     let endless = request("/bellwether.peer.v1.Peer/Append", "application/grpc");
@@ -38,7 +38,7 @@ async fn stopping_waits_for_requests_under_way() {
 
 #[tokio::test]
 async fn stopping_waits_for_long_work_that_has_no_deadline() {
-    let running = start(Limits { request_life: SHORT, ..patient() }).await;
+    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let reply = tokio::spawn(client.send_request(request(DEFRAGMENT, "application/grpc")));
     running.begun.acquire().await.expect("never closed").forget();
@@ -55,7 +55,7 @@ async fn stopping_waits_for_long_work_that_has_no_deadline() {
 
 #[tokio::test]
 async fn stopping_does_not_wait_for_ever() {
-    let limits = Limits { drain_timeout: SHORT, ..patient() };
+    let limits = Limits { drain_timeout: SHORT, ..no_deadlines() };
     let running = start(limits).await;
     let mut stuck = running.connect().await;
     stuck.write_all(SLOW).await.expect("sent");

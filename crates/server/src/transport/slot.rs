@@ -1,4 +1,4 @@
-//! A connection's place within `MAX_CONNECTIONS`, of which each client gets only [a share](bellwether_base::clients).
+//! A connection's slot within `MAX_CONNECTIONS`, of which each client gets only [a share](bellwether_base::clients).
 
 use std::sync::Arc;
 
@@ -6,19 +6,19 @@ use parking_lot::Mutex;
 
 use bellwether_base::clients::{Clients, Exhausted, Held, Resource, Usage};
 
-/// A connection without a place is in the [reserve](super::reserve), and asks again with each request.
-pub struct Place {
+/// A connection without a slot is in the [reserve](super::reserve), and tries again with each request.
+pub struct Slot {
     pub client: Arc<Usage>,
     limit: usize,
     held: Mutex<Option<Held>>,
 }
 
-impl Place {
+impl Slot {
     pub fn new(client: Arc<Usage>, limit: usize) -> Arc<Self> {
         Arc::new(Self { client, limit, held: Mutex::default() })
     }
 
-    /// Succeeds if the connection has a place, or gets one now.
+    /// Succeeds if the connection has a slot, or gets one now.
     pub fn take(&self) -> Result<(), Exhausted> {
         let mut held = self.held.lock();
         if held.is_none() {
@@ -32,7 +32,7 @@ impl Place {
     }
 
     /// Whether the next connection of this client would be refused.
-    pub fn is_scarce(&self) -> bool {
+    pub fn is_at_limit(&self) -> bool {
         self.client.has_room(Resource::Connections, self.limit).is_err()
     }
 
