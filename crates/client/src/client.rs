@@ -1,4 +1,4 @@
-//! The handle to a cluster: its nodes, the user, and calls that go to nodes as they are.
+//! The handle to a cluster: its endpoints, the credentials, and raw calls to nodes.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,18 +14,18 @@ use tokio::sync::watch;
 use crate::download::Download;
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
-use crate::one_cluster::Home;
+use crate::one_cluster::HomeCluster;
 use crate::password::Password;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::token::Token;
-use crate::transport::{Ask, Authorization, SendError, Transport};
+use crate::transport::{RawRequest, Authorization, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
 
-/// The time for a call of etcd's: a node waits for a leader, and then for a majority.
+/// The timeout of a call to etcd's API: a node waits for a leader, and then for a majority.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest text of a refusal that the client reads.
+/// The longest error body that the client reads.
 const MAX_REFUSAL_BYTES: usize = 64 * 1024;
-/// The time in which a node must say who leads. A paused node must not delay the others.
+/// The timeout of a status request. A paused node must not delay the others.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// A handle to a cluster. Clones share their connections and their knowledge about the leader.
@@ -41,20 +41,20 @@ pub(crate) struct Inner {
     /// The route of the last successful write. It may be outdated, which shows when it is used.
     pub route: Mutex<Option<Route>>,
     /// `None` until the endpoints have been compared, and always if there is only one.
-    pub home: Mutex<Option<Home>>,
+    pub home: Mutex<Option<HomeCluster>>,
     /// A leader that other nodes name, but that this client cannot reach.
-    pub out_of_reach: Mutex<Option<String>>,
+    pub unreachable_leader: Mutex<Option<String>>,
     /// The index of the endpoint that answered the last read.
     pub reader: AtomicUsize,
     /// The revision and the cluster of the last list. A watch usually begins there.
     pub listed: Mutex<(u64, Cluster)>,
     /// Whether the cluster uses idempotency keys, as the last status said.
-    pub remembers_writes: AtomicBool,
-    /// Whether it would begin to use them for a caller's own key.
+    pub uses_idempotency_keys: AtomicBool,
+    /// Whether the cluster accepts an idempotency key that the caller has chosen, even if it uses none yet.
     pub accepts_keys: AtomicBool,
     pub idempotency_keys: IdempotencyKeys,
     /// Each lease that is being revoked in the background holds a receiver.
-    pub unsettled: watch::Sender<()>,
+    pub pending_revokes: watch::Sender<()>,
 }
 
 /// The credentials of a user.
@@ -125,13 +125,13 @@ impl Client {
             endpoints,
             route: Mutex::default(),
             home: Mutex::default(),
-            out_of_reach: Mutex::default(),
+            unreachable_leader: Mutex::default(),
             reader: AtomicUsize::new(0),
             listed: Mutex::default(),
-            remembers_writes: AtomicBool::new(false),
+            uses_idempotency_keys: AtomicBool::new(false),
             accepts_keys: AtomicBool::new(false),
             idempotency_keys: IdempotencyKeys::new()?,
-            unsettled: watch::Sender::new(()),
+            pending_revokes: watch::Sender::new(()),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -160,8 +160,8 @@ impl Client {
         &self.inner.endpoints
     }
 
-    /// Whether requests may go to an address that a node has named. Behind a tunnel, a stranger may listen there. So
-    /// a client with a login uses only its endpoints, and addresses that TLS verifies.
+    /// Whether requests may go to an address that a node has advertised. Behind a tunnel, an unrelated server may
+    /// listen there. So a client with a login uses only its endpoints, and addresses that TLS verifies.
     pub fn trusts(&self, url: &str) -> bool {
         let Inner { transport, endpoints, .. } = &*self.inner;
         transport.authorization.is_none()
@@ -176,15 +176,15 @@ impl Client {
 
     /// Sends a request with any method. Unless that is `GET`, tries another node only if a node accepts no connection.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
-        let ask = Ask::json(method, path, body);
+        let request = RawRequest::json(method, path, body);
         self.check_endpoints().await?;
         let mut unreachable = Vec::new();
         let mut unanswered = None;
         for endpoint in self.responsive_first() {
-            match self.send(endpoint, &ask, CALL_TIMEOUT).await {
+            match self.send(endpoint, &request, CALL_TIMEOUT).await {
                 Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
-                Err(error) if ask.method == Method::GET => unanswered = Some(error.why(endpoint)),
+                Err(error) if request.method == Method::GET => unanswered = Some(error.why(endpoint)),
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
             }
         }
@@ -192,7 +192,7 @@ impl Client {
             .map_or_else(|| Error::Unreachable { why: unreachable.join("; ") }, |why| Error::Timeout { why }))
     }
 
-    /// All endpoints, from the one that is last known to have answered.
+    /// All endpoints, starting with the one that responded last.
     fn responsive_first(&self) -> impl Iterator<Item = &String> {
         let endpoints = &self.inner.endpoints;
         endpoints.iter().cycle().skip(self.inner.reader.load(Ordering::Relaxed)).take(endpoints.len())
@@ -207,8 +207,8 @@ impl Client {
         path: &str,
         body: String,
     ) -> Result<(u16, String), Error> {
-        let ask = Ask::json(method, path, body);
-        let response = self.inner.transport.send(endpoint, &ask, CALL_TIMEOUT).await;
+        let request = RawRequest::json(method, path, body);
+        let response = self.inner.transport.send(endpoint, &request, CALL_TIMEOUT).await;
         let response = response.map_err(|error| Error::Unreachable { why: error.why(endpoint) })?;
         Ok((response.status().as_u16(), String::from_utf8_lossy(response.body()).trim().to_owned()))
     }
@@ -218,7 +218,7 @@ impl Client {
         self.check_endpoints().await?;
         let (mut unreachable, mut refusal) = (Vec::new(), None);
         for endpoint in self.responsive_first() {
-            let response = match self.begin(endpoint, &Ask::get(path)).await {
+            let response = match self.begin(endpoint, &RawRequest::get(path)).await {
                 Ok(response) => response,
                 Err(error) => {
                     unreachable.push(error.why(endpoint));
@@ -231,7 +231,8 @@ impl Client {
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_REFUSAL_BYTES).collect().await;
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            // A node that is not ready, or cannot read its data, says nothing about the next one.
+            // A server error concerns only this node, which may not be ready or cannot read its data, so try the next
+            // one.
             let is_about_node = head.status.is_server_error();
             match reply::call_result(&Response::from_parts(head, body)) {
                 Err(error) if !is_about_node => return Err(error),
@@ -260,7 +261,7 @@ impl Client {
             .collect();
         let mut answers = Vec::with_capacity(asked.len());
         for (endpoint, answer) in self.inner.endpoints.iter().zip(asked) {
-            let lost = |_| Err(Error::Timeout { why: "the question was dropped".to_owned() });
+            let lost = |_| Err(Error::Timeout { why: "the status request was cancelled".to_owned() });
             answers.push((endpoint.clone(), answer.await.unwrap_or_else(lost)));
         }
         answers
@@ -268,12 +269,12 @@ impl Client {
 
     /// The status of the node at `endpoint`.
     pub async fn status_of(&self, endpoint: &str) -> Result<NodeStatus, Error> {
-        reply::parse_status(&self.ask(endpoint, "/status").await?)
+        reply::parse_status(&self.get_from(endpoint, "/status").await?)
     }
 
-    /// Whether the node at `endpoint` is ready to serve, with the text of its answer (`/readyz`).
+    /// Whether the node at `endpoint` is ready to serve, with the body of its response (`/readyz`).
     pub async fn readiness_of(&self, endpoint: &str) -> Result<Result<String, String>, Error> {
-        let response = self.ask(endpoint, "/readyz").await?;
+        let response = self.get_from(endpoint, "/readyz").await?;
         let words = String::from_utf8_lossy(response.body()).trim().to_owned();
         Ok(if response.status().is_success() { Ok(words) } else { Err(words) })
     }
@@ -282,26 +283,26 @@ impl Client {
     pub(crate) async fn send(
         &self,
         node: &str,
-        ask: &Ask,
+        request: &RawRequest,
         limit: Duration,
     ) -> Result<Response<Bytes>, SendError> {
         self.within_cluster(
             node,
-            ask,
-            |ask| async move { self.inner.transport.send(node, &ask, limit).await },
+            request,
+            |request| async move { self.inner.transport.send(node, &request, limit).await },
         )
         .await
     }
 
     /// Like [`Client::send`], but returns when the reply begins.
-    pub(crate) async fn begin(&self, node: &str, ask: &Ask) -> Result<Response<Incoming>, SendError> {
-        self.within_cluster(node, ask, |ask| async move { self.inner.transport.begin(node, &ask).await })
+    pub(crate) async fn begin(&self, node: &str, request: &RawRequest) -> Result<Response<Incoming>, SendError> {
+        self.within_cluster(node, request, |request| async move { self.inner.transport.begin(node, &request).await })
             .await
     }
 
-    pub(crate) async fn ask(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
+    pub(crate) async fn get_from(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
         self.inner.transport.keep_login(&self.inner.endpoints).await;
-        let sent = self.inner.transport.send(endpoint, &Ask::get(target), STATUS_TIMEOUT).await;
+        let sent = self.inner.transport.send(endpoint, &RawRequest::get(target), STATUS_TIMEOUT).await;
         sent.map_err(|error| match error {
             SendError::NotSent(_) => Error::Unreachable { why: error.why(endpoint) },
             _ => Error::Timeout { why: error.why(endpoint) },

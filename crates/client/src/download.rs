@@ -1,4 +1,4 @@
-//! A long reply that continues where its connection broke.
+//! A download that resumes where its connection broke.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::Error;
 use crate::reply::CLUSTER;
-use crate::transport::{Ask, Transport, root_cause};
+use crate::transport::{RawRequest, Transport, root_cause};
 
-/// How long a node that cannot be reached is asked for the rest, if nothing else is said.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(250);
+/// The default time for which the client tries to resume a download from an unreachable node.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A reply that is being received.
 pub struct Download {
@@ -28,7 +28,7 @@ pub struct Download {
     /// The entity tag of these bytes, if the node can send the rest of them later.
     tag: Option<String>,
     received: u64,
-    patience: Duration,
+    resume_timeout: Duration,
     body: Incoming,
 }
 
@@ -45,17 +45,17 @@ impl Download {
             may_be_older: response.headers().contains_key("x-bellwether-may-be-older"),
             tag: text(ETAG),
             received: 0,
-            patience: PATIENCE,
+            resume_timeout: RESUME_TIMEOUT,
             body: response.into_body(),
         }
     }
 
-    /// Sets how long a node that can't be reached is asked for the rest.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    /// Sets how long the client tries to resume the download while the node is unreachable.
+    pub fn set_patience(&mut self, resume_timeout: Duration) {
+        self.resume_timeout = resume_timeout;
     }
 
-    /// The store's, as the reply shows it.
+    /// The revision of the store, as the reply reports it.
     pub fn revision(&self) -> Option<u64> {
         self.revision
     }
@@ -93,16 +93,16 @@ impl Download {
 
     async fn rest(&self, why: String) -> Result<Incoming, Error> {
         let broke = || Error::Unreachable { why: format!("the connection to {} broke: {why}", self.node) };
-        let mut ask = Ask::get(&self.target);
-        ask.headers.push(("range", format!("bytes={}-", self.received)));
-        ask.headers.push(("if-range", self.tag.clone().ok_or_else(broke)?));
-        let deadline = Instant::now() + self.patience;
+        let mut request = RawRequest::get(&self.target);
+        request.headers.push(("range", format!("bytes={}-", self.received)));
+        request.headers.push(("if-range", self.tag.clone().ok_or_else(broke)?));
+        let deadline = Instant::now() + self.resume_timeout;
         loop {
-            match self.transport.begin(&self.node, &ask).await {
+            match self.transport.begin(&self.node, &request).await {
                 Ok(rest) if rest.status() == StatusCode::PARTIAL_CONTENT => return Ok(rest.into_body()),
                 // The reply would start from the beginning.
                 Ok(_) => return Err(broke()),
-                Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+                Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
                 Err(_) => return Err(broke()),
             }
         }

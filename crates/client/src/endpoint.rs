@@ -6,9 +6,9 @@ use crate::Error;
 
 /// The port of a node whose address and settings name none.
 const DEFAULT_PORT: u16 = 4000;
-const SHAPE: &str = "write it as host:port or https://host:port";
+const FORMAT_HINT: &str = "write it as host:port or https://host:port";
 
-/// Parses the addresses of several nodes. Each text may also be a list, separated by commas or spaces. See
+/// Parses the addresses of several nodes. Each string may also be a list, separated by commas or spaces. See
 /// [`parse_endpoint`].
 pub fn parse_endpoints<I, S>(texts: I, is_secure: bool) -> Result<Vec<String>, Error>
 where
@@ -38,10 +38,10 @@ pub fn parse_endpoint(text: &str, is_secure: bool) -> Result<String, Error> {
     let bad = |why: &str| Error::BadEndpoint { text: text.to_owned(), why: why.to_owned() };
     let text = text.trim();
     let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&as_url(text, is_secure)) };
-    let url = url.map_err(|_| bad(SHAPE))?;
+    let url = url.map_err(|_| bad(FORMAT_HINT))?;
     let scheme = url.scheme();
     if !matches!(scheme, "http" | "https") {
-        return Err(bad(SHAPE));
+        return Err(bad(FORMAT_HINT));
     }
     let host = url.host_str().ok_or_else(|| bad("it names no host"))?;
     if url.path() != "/" || url.query().is_some() || url.fragment().is_some() {

@@ -6,7 +6,7 @@ pub enum Error {
     /// The client cannot use this endpoint's URL. Fix the configuration.
     #[error("{text:?} is no endpoint: {why}")]
     BadEndpoint { text: String, why: String },
-    /// The request is invalid, and repeating it gets the same answer. Fix the request.
+    /// The request is invalid, and a retry gets the same response. Fix the request.
     #[error("{message}")]
     Invalid { message: String, hint: Option<String> },
     /// The key changed (or exists) since it was read. Read it again, then decide.
@@ -34,13 +34,13 @@ pub enum Error {
     /// The write may or may not have taken effect. Read before you repeat it.
     #[error("outcome unknown: {why}")]
     Unknown { why: String },
-    /// A read got no answer in time. Reads change nothing.
+    /// A read got no response in time. Reads change nothing.
     #[error("timed out: {why}")]
     Timeout { why: String },
     /// The lease has ended, and the lock or the leadership with it. Stop the work that it protects.
     #[error("lost: {why}")]
     Lost { why: String },
-    /// The node gave an unexpected answer. Only the message says something about the outcome.
+    /// The node sent an unexpected response. Only the message says something about the outcome.
     #[error("the node answered {status}: {message}")]
     Server { status: u16, message: String },
 }

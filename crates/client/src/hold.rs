@@ -8,7 +8,7 @@
 //! 0              10 s         ...        24 s                  30 s or later
 //! ```
 //!
-//! These times are on a clock that goes on while this machine sleeps, because the cluster does, too.
+//! These times use a clock that keeps running while this machine is suspended, because the cluster does, too.
 //!
 //! A lock is a key of such a lease. A second task watches this key, so a holder also learns at once that
 //! somebody has revoked the lease or deleted the key.
@@ -27,7 +27,7 @@ use crate::client::lock;
 use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::real_time::{RealTime, sleep_until};
-use crate::reply::{found, odd, parse};
+use crate::reply::{found, unexpected_reply, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::present;
 use crate::target::Target;
@@ -35,15 +35,15 @@ use crate::value::Encoding;
 use crate::{Change, Client, Error, KeyRange, Lease, LeaseId, ReadOptions, Value};
 
 /// The pause after a failed renewal or a failed request for a lock.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait for a lock in one request. The server allows 60 s.
-const LONGEST_WAIT: Duration = Duration::from_secs(50);
-/// How long a failed attempt to get a lock cleans up behind itself. After that, the lease ends by itself.
-const CLEANUP: Duration = Duration::from_secs(1);
-/// A holder that has waited for longer describes itself again, so that its age does not include the wait.
+const MAX_WAIT: Duration = Duration::from_secs(50);
+/// The timeout for revoking the lease after a failed attempt to get a lock. After that, the lease expires by itself.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a longer wait, a holder rewrites its description, so that its age does not include the wait.
 const NOTABLE_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a refusal that will probably come again, such as a missing permission.
-const DENIED_PAUSE: Duration = Duration::from_secs(5);
+const DENIED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest label of a holder.
 const MAX_LABEL_BYTES: usize = 256;
 
@@ -70,14 +70,14 @@ pub struct KeptLease {
     /// The lease lives at least until then, unless somebody revokes it.
     safe_until: Arc<Mutex<RealTime>>,
     /// Tells the task to revoke the lease. `None` after that.
-    end: Option<oneshot::Sender<End>>,
+    end: Option<oneshot::Sender<RevokeRequest>>,
 }
 
-/// The order to revoke a lease.
-struct End {
+/// The request to revoke a lease.
+struct RevokeRequest {
     report: Option<oneshot::Sender<Result<(), Error>>>,
     /// [`Client::settle`] waits until this is dropped.
-    _unsettled: watch::Receiver<()>,
+    _pending_revoke: watch::Receiver<()>,
 }
 
 impl KeptLease {
@@ -116,9 +116,9 @@ impl KeptLease {
     }
 
     fn end(&mut self, report: Option<oneshot::Sender<Result<(), Error>>>) {
-        let _unsettled = self.client.inner.unsettled.subscribe();
+        let _pending_revoke = self.client.inner.pending_revokes.subscribe();
         if let Some(end) = self.end.take() {
-            let _ = end.send(End { report, _unsettled });
+            let _ = end.send(RevokeRequest { report, _pending_revoke });
         }
     }
 }
@@ -147,7 +147,7 @@ pub struct Held {
     key: String,
     fencing_token: u64,
     lease: KeptLease,
-    /// Ends with this struct.
+    /// The background tasks, which are aborted when this struct is dropped.
     watching: JoinSet<()>,
 }
 
@@ -189,7 +189,7 @@ impl Held {
         drop(watching);
 
         // The watch may not have delivered a deletion yet.
-        let options = ReadOptions { linearizable: true, timeout: CLEANUP, ..ReadOptions::default() };
+        let options = ReadOptions { linearizable: true, timeout: CLEANUP_TIMEOUT, ..ReadOptions::default() };
         if let Ok(None) = lease.client.get(&key, &options).await {
             report(&lease.loss, lost_because("somebody has released it"));
         }
@@ -240,7 +240,7 @@ impl Queue {
         }
     }
 
-    /// The beginning of the keys of all contenders.
+    /// The key prefix of all contenders.
     pub fn prefix(self, name: &str) -> String {
         format!("{}/{name}/", self.name())
     }
@@ -264,7 +264,7 @@ impl Client {
     /// Waits until all leases and locks that were dropped are released. Call this function before the program
     /// ends, or others wait for them as long as their time to live.
     pub async fn settle(&self) {
-        self.inner.unsettled.closed().await;
+        self.inner.pending_revokes.closed().await;
     }
 
     /// Acquires a lock, and renews it in the background. If another client has it for longer than
@@ -303,7 +303,7 @@ impl Client {
         if began.elapsed() > NOTABLE_WAIT {
             let target = Queue::Locks.target(name)?.with("lease", held.lease());
             let mut write = Write::new(Method::PUT, target, DEFAULT_TIMEOUT);
-            write.repeat = Repeat::Harmless;
+            write.repeat = Repeat::Idempotent;
             write.set_value(description(label));
             let client = self.clone();
             // If this fails, the holder only looks older than it is.
@@ -323,7 +323,7 @@ impl Client {
     pub async fn proclaim(&self, name: &str, held: &Held, value: Value) -> Result<(), Error> {
         let target = Queue::Elections.target(name)?.with("lease", held.lease());
         let mut write = Write::new(Method::PUT, target, DEFAULT_TIMEOUT);
-        write.repeat = Repeat::Harmless;
+        write.repeat = Repeat::Idempotent;
         write.set_value(value);
         found(self.write(write).await?).map(drop)
     }
@@ -346,7 +346,7 @@ impl Client {
         let Some(response) = self.read(read).await? else { return Ok(None) };
         let body: LeaderBody = parse(&response)?;
         let Some(value) = body.value.filter(|_| body.led) else { return Ok(None) };
-        let value = Value::from_fields(value, body.encoding).map_err(|why| odd(&response, why))?;
+        let value = Value::from_fields(value, body.encoding).map_err(|why| unexpected_reply(&response, why))?;
         Ok(Some(Leader { value, fencing_token: body.fencing_token, revision: body.revision }))
     }
 
@@ -361,18 +361,18 @@ impl Client {
         let lease = self.keep_lease(options.ttl).await?;
         let target = target.with("lease", lease.id());
         let acquired = tokio::select! {
-            acquired = self.line_up(&target, value, options.wait) => acquired,
+            acquired = self.wait_in_queue(&target, value, options.wait) => acquired,
             lost = lease.lost() => Err(lost),
         };
         let fencing_token = match acquired {
             Ok(token) => token,
             Err(error) => {
-                // The attempt may have got the lock, although no answer came.
-                let _ = timeout(CLEANUP, lease.revoke()).await;
+                // The attempt may have acquired the lock, although no response came.
+                let _ = timeout(CLEANUP_TIMEOUT, lease.revoke()).await;
                 return Err(error);
             }
         };
-        let key = queue.prefix(name) + &lease.id().place();
+        let key = queue.prefix(name) + &lease.id().key_suffix();
         let (client, loss, range) = (self.clone(), lease.loss.clone(), KeyRange::key(&key));
         let mut watching = JoinSet::new();
         watching.spawn(async move {
@@ -384,12 +384,12 @@ impl Client {
 
     /// Waits in the queue, and returns the fencing token. A lease has one place in the queue, so the request
     /// can be repeated.
-    async fn line_up(&self, target: &Target, value: Value, wait: Option<Duration>) -> Result<u64, Error> {
+    async fn wait_in_queue(&self, target: &Target, value: Value, wait: Option<Duration>) -> Result<u64, Error> {
         let until = wait.map(|wait| Instant::now() + wait);
         loop {
-            let longest = Instant::now() + LONGEST_WAIT;
+            let longest = Instant::now() + MAX_WAIT;
             let mut write = Write::new(Method::POST, target.clone(), DEFAULT_TIMEOUT);
-            write.repeat = Repeat::Harmless;
+            write.repeat = Repeat::Idempotent;
             write.wait_until = Some(until.map_or(longest, |until| until.min(longest)));
             write.set_value(value.clone());
             let error = match self.write(write).await {
@@ -404,7 +404,7 @@ impl Client {
                 return Err(error);
             }
             if !is_busy {
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -412,7 +412,7 @@ impl Client {
     /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
     async fn until_deleted(&self, key: KeyRange) {
         while let Err(error) = self.watch_for_deletion(&key).await {
-            sleep(if matches!(error, Error::Unauthenticated { .. }) { DENIED_PAUSE } else { PAUSE }).await;
+            sleep(if matches!(error, Error::Unauthenticated { .. }) { DENIED_RETRY_INTERVAL } else { RETRY_INTERVAL }).await;
         }
     }
 
@@ -440,7 +440,7 @@ async fn keep(
     lease: Lease,
     safe_until: Arc<Mutex<RealTime>>,
     loss: Arc<watch::Sender<Option<Error>>>,
-    mut ended: oneshot::Receiver<End>,
+    mut ended: oneshot::Receiver<RevokeRequest>,
 ) {
     let end = tokio::select! {
         end = &mut ended => end,
@@ -450,14 +450,14 @@ async fn keep(
         }
     };
     let revoked = client.revoke_lease(lease.id).await.map(drop);
-    if let Ok(End { report: Some(report), .. }) = end {
+    if let Ok(RevokeRequest { report: Some(report), .. }) = end {
         // The caller may have given up.
         let _ = report.send(revoked);
     }
 }
 
-/// Renews a lease, and returns when it may end soon. Its time counts from each request, because nobody knows when the
-/// cluster made the renewal.
+/// Renews a lease, and returns when it may expire soon. The TTL is counted from the moment each request was sent,
+/// because the client cannot know when the cluster applied the renewal.
 async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<RealTime>) -> Error {
     let mut why = "no node has renewed the lease in time".to_owned();
     loop {
@@ -474,7 +474,7 @@ async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<RealTime>)
                     Err(error) => why = format!("the lease could not be renewed: {error}"),
                 },
             }
-            sleep_until(lost_at.min(RealTime::now() + PAUSE)).await;
+            sleep_until(lost_at.min(RealTime::now() + RETRY_INTERVAL)).await;
         };
         *lock(safe_until) = renewed_until;
     }

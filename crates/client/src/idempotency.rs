@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::Error;
 
-/// Makes keys that no other client makes: a random text for this client, and a number for each write.
+/// Generates unique keys: a random string for this client, and a counter for each write.
 pub(crate) struct IdempotencyKeys {
     client: String,
     next: AtomicU64,
@@ -13,7 +13,8 @@ pub(crate) struct IdempotencyKeys {
 impl IdempotencyKeys {
     pub fn new() -> Result<Self, Error> {
         let mut random = [0; 16];
-        // Not that of the TLS library, whose preparation would take ten times as long as a command.
+        // Uses the system's generator, because initializing that of the TLS library takes ten times as long as a
+        // command.
         getrandom::fill(&mut random).map_err(|_| Error::invalid("the system gives no random numbers"))?;
         let client = random.iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(Self { client, next: AtomicU64::new(0) })

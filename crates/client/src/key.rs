@@ -129,7 +129,7 @@ pub fn encode_key(key: &str) -> Result<String, InvalidKey> {
     Ok(segments.collect::<Vec<_>>().join("/"))
 }
 
-/// Encodes a text for a query.
+/// Percent-encodes a string for a query.
 pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, KEY).to_string()
 }

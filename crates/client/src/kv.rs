@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{self, Cluster, found, is_replay, odd, parse};
+use crate::reply::{self, Cluster, found, is_replay, unexpected_reply, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::{Row, present};
 use crate::target::Target;
@@ -47,7 +47,7 @@ pub struct Pages {
     options: ReadOptions,
     rows: usize,
     keys_only: bool,
-    /// The place where the next page begins.
+    /// The position at which the next page begins.
     next: Next,
     cluster: Cluster,
 }
@@ -185,9 +185,8 @@ impl Client {
         self.write(write).await?.map(|response| reply::written(&response)).transpose()
     }
 
-    /// Adds `by` to the integer under `key`. A missing key counts as 0. Additions of any number of clients at
-    /// once all count. If the value is no integer or would become too large, the error is
-    /// [`Error::Conflict`].
+    /// Atomically adds `by` to the integer under `key`, so concurrent increments are never lost. A missing key counts
+    /// as 0. If the value is not an integer or would overflow, the error is [`Error::Conflict`].
     pub async fn increment(&self, key: &str, by: i64, options: &WriteOptions) -> Result<Count, Error> {
         options.only(true, false)?;
         let target = Target::of("/v1/increment", key)?.with("by", by);
@@ -242,7 +241,7 @@ impl Client {
         let Some(response) = self.read(Read::new(target, DEFAULT_TIMEOUT)).await? else { return Ok(None) };
         let body: HistoryBody = parse(&response)?;
         let versions: Result<Vec<_>, _> = body.versions.into_iter().map(VersionRow::read).collect();
-        let versions = versions.map_err(|why| odd(&response, why))?;
+        let versions = versions.map_err(|why| unexpected_reply(&response, why))?;
         let (revision, oldest_revision, more) = (body.revision, body.oldest_revision, body.more);
         let is_empty = versions.is_empty();
         Ok((!is_empty).then_some(History { revision, oldest_revision, more, versions }))
@@ -308,13 +307,13 @@ impl Pages {
 
         let body: PageBody = parse(&response)?;
         let entries: Result<Vec<_>, _> = body.keys.into_iter().map(Row::entry).collect();
-        let entries = entries.map_err(|why| odd(&response, why))?;
+        let entries = entries.map_err(|why| unexpected_reply(&response, why))?;
         self.next = match (body.more, body.cursor, body.next) {
             (false, ..) => Next::End,
             (true, Some(cursor), _) => Next::Cursor(cursor),
             (true, None, Some(start)) => Next::From(start),
             (true, None, None) => {
-                return Err(odd(&response, "the list cannot continue after a key that is not text"));
+                return Err(unexpected_reply(&response, "the list cannot continue after a key that is not text"));
             }
         };
         self.cluster.learn(response.headers());

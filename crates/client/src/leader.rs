@@ -51,16 +51,15 @@ impl Client {
         *lock(&self.inner.route) = route;
     }
 
-    /// Returns the first node that reports itself as the leader, so a paused node costs no time. If none
-    /// does, uses what the other nodes know. An outdated answer does no harm: that node refuses the write, or
-    /// names the new leader.
+    /// Returns the first node that reports itself as the leader, so a paused node costs no time. If none does, uses
+    /// what the other nodes know. A stale response does no harm: that node refuses the write, or names the new leader.
     async fn find_leader(&self) -> Result<Route, Error> {
         self.check_endpoints().await?;
         let mut asked = JoinSet::new();
         for endpoint in self.inner.endpoints.clone() {
             let client = self.clone();
             asked.spawn(async move {
-                let answer = client.whole_status_of(&endpoint).await;
+                let answer = client.full_status_of(&endpoint).await;
                 (endpoint, answer)
             });
         }
@@ -74,7 +73,7 @@ impl Client {
                 answer = Err(Error::Unreachable { why: format!("{url}: {ANOTHER_CLUSTER}") });
             }
             if let Ok(status) = &answer {
-                self.inner.remembers_writes.store(status.node.idempotency_keys, Ordering::Relaxed);
+                self.inner.uses_idempotency_keys.store(status.node.idempotency_keys, Ordering::Relaxed);
                 self.inner.accepts_keys.store(status.accepts_keys(), Ordering::Relaxed);
                 if status.node.leads() {
                     return Ok(Route { node: url, forwards: false });
@@ -82,26 +81,26 @@ impl Client {
             }
             answers.push((url, answer.map(|status| status.node)));
         }
-        let out_of_reach = lock(&self.inner.out_of_reach).clone();
-        told_leader(&answers, |url| {
-            self.route_to(url).filter(|route| Some(&route.node) != out_of_reach.as_ref())
+        let unreachable_leader = lock(&self.inner.unreachable_leader).clone();
+        reported_leader(&answers, |url| {
+            self.route_to(url).filter(|route| Some(&route.node) != unreachable_leader.as_ref())
         })
     }
 }
 
-/// The target of a write if none of the reachable nodes leads: the leader's address from the answer with the
-/// newest term. If there is no `route_to` that address, as with the names of containers, the target is the
-/// node that gave the address, because it forwards writes.
-fn told_leader(
+/// The target of a write if none of the reachable nodes leads: the leader's address from the response with the newest
+/// term. If there is no `route_to` that address, as with the names of containers, the target is the node that gave the
+/// address, because it forwards writes.
+fn reported_leader(
     answers: &[(String, Result<NodeStatus, Error>)],
     route_to: impl Fn(&str) -> Option<Route>,
 ) -> Result<Route, Error> {
     let heard = || answers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?)));
-    let told = heard().filter_map(|(node, status)| Some((status.term, node, status.leader_url.as_deref()?)));
-    if let Some((_, node, url)) = told.max_by_key(|(term, _, _)| *term) {
+    let reported = heard().filter_map(|(node, status)| Some((status.term, node, status.leader_url.as_deref()?)));
+    if let Some((_, node, url)) = reported.max_by_key(|(term, _, _)| *term) {
         return Ok(route_to(url).unwrap_or_else(|| Route { node: node.clone(), forwards: true }));
     }
-    // A node that answers knows more than the timeouts of the others say.
+    // The reason that a responding node gives is more informative than the timeouts of the others.
     if let Some((_, status)) = heard().find(|(_, status)| status.not_ready.is_some()) {
         let why = status.not_ready.as_deref().unwrap_or_default();
         return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id) });

@@ -13,7 +13,7 @@ use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::{Client, Error, Key};
 
-/// The id of a lease. Its text is hexadecimal, as `etcdctl` prints it.
+/// The id of a lease. It is displayed in hexadecimal, as `etcdctl` prints it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(i64);
 
@@ -37,7 +37,7 @@ impl LeaseId {
     }
 
     /// The last part of the keys in the queue of a lock, as etcd writes it.
-    pub(crate) fn place(self) -> String {
+    pub(crate) fn key_suffix(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };
         format!("{sign}{:x}", self.0.unsigned_abs())
     }
@@ -129,7 +129,7 @@ impl Client {
     ) -> Result<Option<Lease>, Error> {
         let target = Target::of("/v1/leases", &id.to_string())?;
         let mut write = Write::new(Method::PUT, target, timeout);
-        write.repeat = Repeat::Harmless;
+        write.repeat = Repeat::Idempotent;
         let Some(response) = self.write(write).await? else { return Ok(None) };
         let body: LeaseBody = parse(&response)?;
         Ok(Some(Lease { id, ttl: Duration::from_secs(body.ttl) }))
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(id.to_string(), "32695410dcc0ca06");
         assert_eq!("7".parse::<LeaseId>().expect("an id").to_string(), "0000000000000007");
         let id: LeaseId = "-7".parse().expect("an id");
-        assert_eq!((id.to_string().as_str(), id.place().as_str()), ("-0000000000000007", "-7"));
+        assert_eq!((id.to_string().as_str(), id.key_suffix().as_str()), ("-0000000000000007", "-7"));
         for bad in ["", "0", "x", "+7", "32695410dcc0ca061"] {
             assert!(bad.parse::<LeaseId>().is_err(), "{bad}");
         }

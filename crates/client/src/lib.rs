@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 
-// A call takes this way: `kv`, `txn`, `lease`, `hold` and `watch` make requests. `requests` chooses a node
-// (`leader`), and repeats the request where that is safe. `transport` sends it over a pooled HTTP/1.1
-// connection. `reply` says what the answer means: done, refused without effect, or unknown.
+// The path of a call: `kv`, `txn`, `lease`, `hold` and `watch` build requests. `requests` chooses a node (`leader`),
+// and retries the request where that is safe. `transport` sends it over a pooled HTTP/1.1 connection. `reply`
+// classifies the response: done, refused without effect, or unknown.
 
 mod client;
 mod download;

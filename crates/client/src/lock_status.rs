@@ -1,4 +1,4 @@
-//! A lock as others see it: who holds it, and how an operator takes it away.
+//! Inspects a lock from outside, and lets an operator release it by force.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -21,7 +21,7 @@ pub struct LockStatus {
     pub waiting: u64,
 }
 
-/// What the holder of a lock says about itself. Clients of etcd say nothing.
+/// The description that the holder of a lock has published. Clients of etcd publish none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Holder {
@@ -66,7 +66,7 @@ impl Client {
     }
 }
 
-/// The description of this process as a holder, from now on.
+/// Describes this process as a holder that acquires the lock now.
 pub(crate) fn description(label: Option<&str>) -> Value {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let json = serde_json::json!({"host": host(), "pid": std::process::id(), "label": label, "since": since});

@@ -15,25 +15,25 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::lock;
 use crate::reply::CLUSTER;
-use crate::transport::{Ask, SendError};
+use crate::transport::{RawRequest, SendError};
 use crate::{Client, Error};
 
 /// The time for the other endpoints after the first one has answered, so that a paused node costs little.
 const GRACE: Duration = Duration::from_millis(200);
-/// An emptied node may have a cluster of its own for this long, before it rejoins the one that calls it.
+/// A wiped node may form a cluster of its own for this long, before it rejoins the one that contacts it.
 const REJOIN_TIME: Duration = Duration::from_millis(500);
 
 /// The cluster that a client uses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Home {
-    /// `None` if its nodes do not say, as before their first election.
+pub(crate) struct HomeCluster {
+    /// `None` if its nodes report no cluster id, as before their first election.
     id: Option<String>,
     /// The number of endpoints that belonged to it.
     endpoints: usize,
 }
 
 /// The cluster of each endpoint that answers, if it names one.
-type Survey = BTreeMap<String, Option<String>>;
+type EndpointClusters = BTreeMap<String, Option<String>>;
 
 impl Client {
     /// Fails if the endpoints belong to different clusters. All calls for keys, leases and operators do this first.
@@ -59,14 +59,14 @@ impl Client {
                 ),
             });
         }
-        // If nobody answers, the call itself says why.
+        // If no endpoint responds, the call itself reports the error.
         if let Some(first) = self.inner.endpoints.iter().position(|endpoint| survey.contains_key(endpoint)) {
             // A paused node would cost each kind of request its timeout.
             self.inner.reader.store(first, Ordering::Relaxed);
             let home = clusters
                 .into_iter()
                 .next()
-                .map(|(id, at)| Home { id: Some(id.clone()), endpoints: at.len() });
+                .map(|(id, at)| HomeCluster { id: Some(id.clone()), endpoints: at.len() });
             *lock(&self.inner.home) = Some(home.unwrap_or_default());
         }
         Ok(())
@@ -76,22 +76,22 @@ impl Client {
     pub(crate) async fn within_cluster<B, F: Future<Output = Result<Response<B>, SendError>>>(
         &self,
         node: &str,
-        ask: &Ask,
-        send: impl Fn(Ask) -> F,
+        request: &RawRequest,
+        send: impl Fn(RawRequest) -> F,
     ) -> Result<Response<B>, SendError> {
         let id = self.home_id();
-        let response = send(naming(ask, id.clone())).await?;
+        let response = send(with_cluster_header(request, id.clone())).await?;
         if id.is_none() || response.status() != StatusCode::GONE {
             return Ok(response);
         }
 
         // The same status reports a compacted revision.
-        let theirs = self.whole_status_of(node).await.ok().and_then(|status| status.cluster_id);
+        let theirs = self.full_status_of(node).await.ok().and_then(|status| status.cluster_id);
         if theirs.is_none() || theirs == id {
             return Ok(response);
         }
         match self.accepts(theirs.as_deref()).await {
-            true => send(naming(ask, theirs)).await,
+            true => send(with_cluster_header(request, theirs)).await,
             false => Err(SendError::NotSent(ANOTHER_CLUSTER.to_owned())),
         }
     }
@@ -104,13 +104,14 @@ impl Client {
             return true;
         }
 
-        // A single stranger is no replacement, even if the client's own cluster is down at the moment.
+        // A single node of another cluster is not a replacement, even if the client's own cluster is down at the
+        // moment.
         let survey = self.survey().await;
         let clusters = clusters(&survey);
         let endpoints = clusters.iter().find(|(other, _)| **other == id).map_or(0, |(_, at)| at.len());
         let has_replaced = clusters.len() == 1 && endpoints > home.endpoints / 2;
         if has_replaced {
-            *lock(&self.inner.home) = Some(Home { id: Some(id.to_owned()), endpoints });
+            *lock(&self.inner.home) = Some(HomeCluster { id: Some(id.to_owned()), endpoints });
         }
         has_replaced
     }
@@ -119,14 +120,14 @@ impl Client {
         lock(&self.inner.home).as_ref()?.id.clone()
     }
 
-    async fn survey(&self) -> Survey {
+    async fn survey(&self) -> EndpointClusters {
         let mut asked = JoinSet::new();
         for endpoint in BTreeSet::from_iter(self.inner.endpoints.clone()) {
             let client = self.clone();
-            asked.spawn(async move { (client.whole_status_of(&endpoint).await, endpoint) });
+            asked.spawn(async move { (client.full_status_of(&endpoint).await, endpoint) });
         }
 
-        let mut survey = Survey::new();
+        let mut survey = EndpointClusters::new();
         let mut deadline = None;
         loop {
             let next = match deadline {
@@ -145,7 +146,7 @@ impl Client {
 pub(crate) const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
 
 /// The endpoints of each cluster.
-fn clusters(survey: &Survey) -> BTreeMap<&String, Vec<&str>> {
+fn clusters(survey: &EndpointClusters) -> BTreeMap<&String, Vec<&str>> {
     let mut clusters: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
     for (endpoint, id) in survey {
         id.iter().for_each(|id| clusters.entry(id).or_default().push(endpoint));
@@ -153,11 +154,11 @@ fn clusters(survey: &Survey) -> BTreeMap<&String, Vec<&str>> {
     clusters
 }
 
-/// A request that continues from an earlier reply names its cluster already.
-fn naming(ask: &Ask, cluster: Option<String>) -> Ask {
-    let mut ask = ask.clone();
-    if ask.headers.iter().all(|(name, _)| *name != CLUSTER) {
-        ask.headers.extend(cluster.map(|id| (CLUSTER, id)));
+/// Adds the cluster header, unless the request continues from an earlier reply and already has one.
+fn with_cluster_header(request: &RawRequest, cluster: Option<String>) -> RawRequest {
+    let mut request = request.clone();
+    if request.headers.iter().all(|(name, _)| *name != CLUSTER) {
+        request.headers.extend(cluster.map(|id| (CLUSTER, id)));
     }
-    ask
+    request
 }

@@ -41,7 +41,7 @@ pub enum Condition {
     IfAbsent,
 }
 
-/// How long a value lives.
+/// The lifetime of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ttl {
     /// Until it is deleted.
@@ -49,9 +49,9 @@ pub enum Ttl {
     Forever,
     /// The key is deleted after this time unless it is written again.
     For(Duration),
-    /// As long as the value before: the key keeps its lease.
+    /// The key keeps its current lease.
     Keep,
-    /// As long as this lease.
+    /// The key is attached to this lease.
     Lease(LeaseId),
 }
 
@@ -62,9 +62,9 @@ pub struct WriteOptions {
     /// Only for [`crate::Client::put`].
     pub ttl: Ttl,
     pub ack: Option<Ack>,
-    /// By default, the client makes a key for each write. With a key of your own, a program that was
-    /// interrupted can repeat its write: the write takes effect once, and the repetition gets the first
-    /// answer. The cluster remembers a key for an hour.
+    /// By default, the client generates a key for each write. With a key of your own, a program that was interrupted
+    /// can retry its write: the write takes effect once, and the retry gets the first response. The cluster remembers a
+    /// key for an hour.
     pub idempotency_key: Option<String>,
     pub timeout: Duration,
 }

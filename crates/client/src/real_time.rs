@@ -1,4 +1,4 @@
-//! Waits by a clock that also counts the time for which this machine sleeps.
+//! Sleeps on a clock that also counts the time for which this machine is suspended.
 //!
 //! tokio's timers do not. With them, the holder of a lock would wake up after an hour in a closed laptop, and believe
 //! that it had renewed its lease a second ago.
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 pub(crate) use boot_time::Instant as RealTime;
 
-/// No timer runs on this clock, so a wait looks at it this often. A holder works for that long after it wakes up.
-const LOOK: Duration = Duration::from_millis(100);
+/// No timer runs on this clock, so a sleep polls it. A holder may work for this long after the machine resumes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn sleep_until(end: RealTime) {
     wait_until_over(|| end.saturating_duration_since(RealTime::now())).await;
@@ -16,7 +16,7 @@ pub(crate) async fn sleep_until(end: RealTime) {
 
 async fn wait_until_over(left: impl Fn() -> Duration) {
     while !left().is_zero() {
-        tokio::time::sleep(left().min(LOOK)).await;
+        tokio::time::sleep(left().min(POLL_INTERVAL)).await;
     }
 }
 

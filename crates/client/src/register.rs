@@ -79,7 +79,7 @@ impl Entry {
             lease = loop {
                 match self.write().await {
                     Ok(lease) => break lease,
-                    Err(error) => tell(&report, Some(error)),
+                    Err(error) => notify(&report, Some(error)),
                 };
                 tokio::time::sleep(RETRY_INTERVAL).await;
             };
@@ -87,7 +87,7 @@ impl Entry {
         }
     }
 
-    /// Waits until the key does not exist. Somebody else who writes it is reported, but not fought.
+    /// Waits until the key does not exist. A write by another client is reported, but not overwritten.
     async fn until_missing(&self, lease: LeaseId, report: &watch::Sender<Option<Error>>) {
         let mut view = loop {
             match self.client.view(&KeyRange::key(&self.key)).await {
@@ -98,8 +98,8 @@ impl Entry {
         while let Some(entry) = view.get(&self.key) {
             let conflict =
                 || Error::Conflict { message: "somebody else has written the key".to_owned(), hint: None };
-            tell(report, (entry.lease != Some(lease)).then(conflict));
-            // The renewals report what keeps this client from the cluster.
+            notify(report, (entry.lease != Some(lease)).then(conflict));
+            // Errors are ignored here, because the lease renewals report why the cluster is unreachable.
             while view.changed().await.is_err() {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -107,7 +107,7 @@ impl Entry {
     }
 }
 
-/// Wakes the owner of the registration only if there is news.
-fn tell(report: &watch::Sender<Option<Error>>, error: Option<Error>) {
+/// Wakes the owner of the registration only if the error has changed.
+fn notify(report: &watch::Sender<Option<Error>>, error: Option<Error>) {
     report.send_if_modified(|known| std::mem::replace(known, error.clone()) != error);
 }

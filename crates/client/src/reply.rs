@@ -35,7 +35,7 @@ pub struct Written {
     pub leader: Option<String>,
     /// The lease of a value with a time to live.
     pub lease: Option<LeaseId>,
-    /// An earlier attempt with the same idempotency key had taken effect, and this is its answer.
+    /// An earlier attempt with the same idempotency key had taken effect, and this is its response.
     pub is_replay: bool,
 }
 
@@ -85,7 +85,7 @@ pub struct MemberStatus {
     pub url: String,
 }
 
-/// Why a node is the leader.
+/// The reason why a node is the leader.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeaderReason {
@@ -111,13 +111,13 @@ pub(crate) struct Refusal {
     pub error: Error,
 }
 
-/// The meaning of a reply.
+/// The classification of a reply.
 #[derive(Debug)]
-pub(crate) enum Meaning {
+pub(crate) enum ReplyKind {
     Done,
     NotFound,
     /// Nothing was changed. The client may try again, perhaps at another node.
-    Again(Refusal),
+    Retryable(Refusal),
     Final(Error),
 }
 
@@ -152,7 +152,7 @@ impl ErrorBody {
 
     /// Whether the request was about something that does not exist. An unknown path is another matter: the
     /// node is too old for the request.
-    fn misses_subject(&self) -> bool {
+    fn is_not_found(&self) -> bool {
         self.code.as_deref().is_some_and(|code| code.ends_with("-not-found"))
             || self.error.as_deref() == Some("Key not found")
     }
@@ -164,51 +164,51 @@ impl ErrorBody {
 
 /// Interprets a reply. If the reply does not tell the outcome, a read has failed without harm, and the
 /// outcome of a write is *unknown*.
-pub(crate) fn meaning(response: &Response<Bytes>, write: bool) -> Meaning {
+pub(crate) fn classify(response: &Response<Bytes>, write: bool) -> ReplyKind {
     let status = response.status();
     if status.is_success() {
-        return Meaning::Done;
+        return ReplyKind::Done;
     }
     let body = ErrorBody::read(response);
     let message = body.message(status);
     let plain = body.error.clone().unwrap_or_else(|| status.to_string());
     match status {
-        StatusCode::NOT_FOUND if body.misses_subject() => Meaning::NotFound,
-        StatusCode::NOT_FOUND if plain == "Not found" => Meaning::Final(Error::Invalid {
+        StatusCode::NOT_FOUND if body.is_not_found() => ReplyKind::NotFound,
+        StatusCode::NOT_FOUND if plain == "Not found" => ReplyKind::Final(Error::Invalid {
             message: "the node does not know this request".to_owned(),
             hint: body.hint.or_else(|| Some("it may run an older version".to_owned())),
         }),
-        StatusCode::CONFLICT => Meaning::Final(Error::Conflict { message: plain, hint: body.hint }),
-        StatusCode::GONE => Meaning::Final(Error::Compacted { message, oldest: body.oldest_revision }),
-        StatusCode::PRECONDITION_FAILED => Meaning::Final(Error::PreconditionFailed { message }),
+        StatusCode::CONFLICT => ReplyKind::Final(Error::Conflict { message: plain, hint: body.hint }),
+        StatusCode::GONE => ReplyKind::Final(Error::Compacted { message, oldest: body.oldest_revision }),
+        StatusCode::PRECONDITION_FAILED => ReplyKind::Final(Error::PreconditionFailed { message }),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Meaning::Final(Error::Unauthenticated { message })
+            ReplyKind::Final(Error::Unauthenticated { message })
         }
         StatusCode::SERVICE_UNAVAILABLE
         | StatusCode::TOO_MANY_REQUESTS
         | StatusCode::INSUFFICIENT_STORAGE => refusal(response, body, write),
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT if !write => {
-            Meaning::Final(Error::Timeout { why: message })
+            ReplyKind::Final(Error::Timeout { why: message })
         }
         _ if status.is_client_error()
             && status != StatusCode::REQUEST_TIMEOUT
             && body.outcome.as_deref() != Some("unknown") =>
         {
-            Meaning::Final(Error::Invalid { message: plain, hint: body.hint })
+            ReplyKind::Final(Error::Invalid { message: plain, hint: body.hint })
         }
         _ if write && body.outcome.as_deref() != Some("not_applied") => {
-            Meaning::Final(Error::Unknown { why: message })
+            ReplyKind::Final(Error::Unknown { why: message })
         }
-        _ => Meaning::Final(Error::Server { status: status.as_u16(), message }),
+        _ => ReplyKind::Final(Error::Server { status: status.as_u16(), message }),
     }
 }
 
 /// Interprets the status codes 503, 429 and 507. A write is safe to repeat only if the reply says
 /// `not_applied`. A reply without this word may come from a proxy that lost its connection to the node.
-fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> Meaning {
+fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> ReplyKind {
     let message = body.message(response.status());
     if write && body.outcome.as_deref() != Some("not_applied") {
-        return Meaning::Final(Error::Unknown { why: message });
+        return ReplyKind::Final(Error::Unknown { why: message });
     }
     let unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
     let leaderless = unavailable && body.current_role.is_some() && !body.knows_leader();
@@ -218,7 +218,7 @@ fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> Meaning 
         let plain = body.error.clone().unwrap_or_else(|| response.status().to_string());
         Error::Refused { message: plain, hint: body.hint.clone() }
     };
-    Meaning::Again(Refusal {
+    ReplyKind::Retryable(Refusal {
         leader_url: body.leader_url,
         retry_after: retry_after(response.headers()),
         error,
@@ -254,13 +254,13 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
         return Ok(response.body().clone());
     }
     let Ok(CallError { code, message }) = serde_json::from_slice(response.body()) else {
-        return Err(match meaning(response, false) {
-            Meaning::Again(refusal) => refusal.error,
+        return Err(match classify(response, false) {
+            ReplyKind::Retryable(refusal) => refusal.error,
             // These calls change the members, and the operator has to change the request.
-            Meaning::Final(Error::Conflict { message, hint }) => Error::Invalid { message, hint },
-            Meaning::Final(error) => error,
-            Meaning::Done | Meaning::NotFound => {
-                Error::Server { status: response.status().as_u16(), message: "an odd reply".to_owned() }
+            ReplyKind::Final(Error::Conflict { message, hint }) => Error::Invalid { message, hint },
+            ReplyKind::Final(error) => error,
+            ReplyKind::Done | ReplyKind::NotFound => {
+                Error::Server { status: response.status().as_u16(), message: "an unexpected reply".to_owned() }
             }
         });
     };
@@ -291,7 +291,7 @@ pub(crate) fn entry(response: &Response<Bytes>) -> Result<Entry, Error> {
         (Value::Bytes(response.body().clone()), None)
     } else {
         let body: EntryBody = parse(response)?;
-        (Value::from_fields(body.value, body.encoding).map_err(|why| odd(response, why))?, body.lease)
+        (Value::from_fields(body.value, body.encoding).map_err(|why| unexpected_reply(response, why))?, body.lease)
     };
     Ok(Entry {
         value,
@@ -344,27 +344,27 @@ impl Cluster {
     }
 }
 
-/// Whether the answer is that of an earlier attempt.
+/// Whether the response is replayed from an earlier attempt.
 pub(crate) fn is_replay(response: &Response<Bytes>) -> bool {
     response.headers().get("idempotent-replay").is_some_and(|value| value == "true")
 }
 
 pub(crate) fn parse<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Result<T, Error> {
-    serde_json::from_slice(response.body()).map_err(|error| odd(response, error))
+    serde_json::from_slice(response.body()).map_err(|error| unexpected_reply(response, error))
 }
 
-/// Parses a reply to `/status`. A refusal has a reason, which is more use than the field that its body lacks.
+/// Parses a reply to `/status`. For a refusal, returns its reason, which is more useful than a missing-field error.
 pub(crate) fn parse_status<'a, T: Deserialize<'a>>(response: &'a Response<Bytes>) -> Result<T, Error> {
-    parse(response).or_else(|odd| call_result(response).and(Err(odd)))
+    parse(response).or_else(|unexpected_reply| call_result(response).and(Err(unexpected_reply)))
 }
 
-/// The reply to a request whose subject always exists.
+/// Unwraps the reply to a request whose resource always exists.
 pub(crate) fn found(response: Option<Response<Bytes>>) -> Result<Response<Bytes>, Error> {
     response.ok_or_else(|| Error::Server { status: 404, message: "not found".to_owned() })
 }
 
-/// The error for a reply that makes no sense.
-pub(crate) fn odd(response: &Response<Bytes>, why: impl Display) -> Error {
+/// The error for a malformed or unexpected reply.
+pub(crate) fn unexpected_reply(response: &Response<Bytes>, why: impl Display) -> Error {
     Error::Server {
         status: response.status().as_u16(),
         message: format!("its reply is not what a Bellwether node sends: {why}"),

@@ -1,9 +1,9 @@
-//! Sends a request to the right node, and again where that is safe.
+//! Routes a request to the right node, and retries it where that is safe.
 //!
-//! A write goes to the leader: the one that the client remembers, or the node that reports itself as the
-//! leader. If the write is refused without effect, the client goes where the refusal points and tries again,
-//! with growing pauses, until the deadline. If the outcome is unknown, the client repeats the write only if
-//! the cluster recognises the repetition. Every other answer is final.
+//! A write goes to the leader: the one that the client remembers, or the node that reports itself as the leader. If the
+//! write is refused without effect, the client follows the refusal's hint and retries with exponential backoff until
+//! the deadline. If the outcome is unknown, the client retries the write only if the cluster can recognise the
+//! duplicate. Every other response is final.
 //!
 //! A read goes to the endpoint that answered last, and then to the others in order.
 
@@ -16,23 +16,23 @@ use tokio::time::Instant;
 
 use crate::client::lock;
 use crate::leader::Route;
-use crate::reply::{self, Meaning, Refusal};
+use crate::reply::{self, ReplyKind, Refusal};
 use crate::target::Target;
-use crate::transport::{Ask, SendError};
+use crate::transport::{RawRequest, SendError};
 use crate::{Client, Error, Value};
 
-/// The first pause after a refusal: about the time of one round of replication.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause. It is much shorter than an election, so the client finds a new leader soon.
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
-/// The time by which a write waits longer than the server does, because the server's answer says more about
-/// the outcome than our own timeout.
-const ANSWER_GRACE: Duration = Duration::from_millis(250);
+/// The first backoff after a refusal: about the time of one round of replication.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+/// The longest backoff. It is much shorter than an election, so the client finds a new leader soon.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The time by which a write waits longer than the server does, because the server's response says more about the
+/// outcome than our own timeout.
+const RESPONSE_GRACE: Duration = Duration::from_millis(250);
 /// The shortest time that a read gives one node before it asks the next one.
-const LEAST_READ_SHARE: Duration = Duration::from_millis(250);
+const MIN_READ_TIMEOUT: Duration = Duration::from_millis(250);
 /// The shortest time for an attempt of a write that can be repeated. It is longer than an election, so a
 /// healthy cluster never gets the same write twice.
-const LEAST_WRITE_SHARE: Duration = Duration::from_secs(1);
+const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason for which a write may be sent again after an unknown outcome, if there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ pub(crate) enum Repeat {
     /// The cluster recognises the write by a key. `Some` is the caller's key.
     Keyed(Option<String>),
     /// The second write changes nothing, for example when a lease is renewed.
-    Harmless,
-    /// No reason. With a key, a write would wait for a majority, and the caller wants only the leader's
+    Idempotent,
+    /// The write is not retried. With a key, it would wait for a majority, and the caller wants only the leader's
     /// acknowledgement.
     Never,
 }
@@ -75,12 +75,12 @@ impl Write {
         self.body = value.into_body();
     }
 
-    fn ask(&self, target: Target, key: Option<&str>, forwards: bool) -> Ask {
+    fn to_request(&self, target: Target, key: Option<&str>, forwards: bool) -> RawRequest {
         let target = if forwards { target.with("forward", true) } else { target };
         let mut headers = self.headers.clone();
         headers.extend(key.map(|key| ("idempotency-key", key.to_owned())));
         let (method, body) = (self.method.clone(), self.body.clone());
-        Ask { method, target: target.as_str().to_owned(), headers, body }
+        RawRequest { method, target: target.as_str().to_owned(), headers, body }
     }
 }
 
@@ -105,7 +105,7 @@ fn with_wait(target: &Target, until: Option<Instant>) -> (Duration, Target) {
     (wait, target.clone().with_time("wait", wait))
 }
 
-/// The end of a call's time, and the next pause.
+/// The deadline of a call, and its next backoff.
 pub(crate) struct Deadline {
     at: Instant,
     pause: Duration,
@@ -117,7 +117,7 @@ impl Deadline {
     }
 
     fn at(at: Instant) -> Self {
-        Self { at, pause: FIRST_PAUSE }
+        Self { at, pause: INITIAL_BACKOFF }
     }
 
     pub fn remaining(&self) -> Duration {
@@ -127,7 +127,7 @@ impl Deadline {
     /// Pauses at least as long as the server asked for. Returns false if the deadline comes first.
     pub async fn pause(&mut self, asked: Option<Duration>) -> bool {
         let pause = self.pause.max(asked.unwrap_or_default());
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
         if pause >= self.remaining() {
             return false;
         }
@@ -137,18 +137,18 @@ impl Deadline {
 }
 
 impl Client {
-    /// Sends a write until it succeeds, fails finally, or the deadline passes. `None` means that the subject
-    /// of the write, such as the key, does not exist.
+    /// Sends a write until it succeeds, fails permanently, or the deadline passes. `None` means that the resource, such
+    /// as the key, does not exist.
     pub(crate) async fn write(&self, write: Write) -> Result<Option<Response<Bytes>>, Error> {
         self.check_endpoints().await?;
         let mut deadline = Deadline::at(write.wait_until.unwrap_or_else(Instant::now) + write.timeout);
         let mut key = None;
         // The reason for which an earlier attempt may have taken effect. From then on, a refusal no longer
         // means that nothing was changed.
-        let mut doubt: Option<String> = None;
+        let mut maybe_applied: Option<String> = None;
         loop {
             let refusal = match self.route().await {
-                Err(error @ Error::Unreachable { .. }) if doubt.is_none() => return Err(error),
+                Err(error @ Error::Unreachable { .. }) if maybe_applied.is_none() => return Err(error),
                 Err(error) => Refusal { leader_url: None, retry_after: None, error },
                 // The search for the leader took all the time.
                 Ok(_) if deadline.remaining().is_zero() => {
@@ -156,37 +156,37 @@ impl Client {
                     Refusal { leader_url: None, retry_after: None, error: Error::NoLeader { why } }
                 }
                 Ok(route) => {
-                    if doubt.is_none() {
+                    if maybe_applied.is_none() {
                         key = self.key_of(&write)?;
                     }
-                    let is_repeatable = key.is_some() || write.repeat == Repeat::Harmless;
+                    let is_repeatable = key.is_some() || write.repeat == Repeat::Idempotent;
                     let (wait, target) = with_wait(&write.target, write.wait_until);
                     let share = share(deadline.remaining().saturating_sub(wait), is_repeatable);
-                    let ask = write.ask(target.with_time("timeout", share), key.as_deref(), route.forwards);
-                    match self.attempt(&route, &ask, share + wait).await {
+                    let request = write.to_request(target.with_time("timeout", share), key.as_deref(), route.forwards);
+                    match self.attempt(&route, &request, share + wait).await {
                         Attempt::Answered(response) => return Ok(response),
                         Attempt::Refused(refusal) => refusal,
                         Attempt::Failed(Error::Unknown { why }) if is_repeatable => {
                             self.remember(None);
                             let error = Error::Unknown { why: why.clone() };
-                            doubt.get_or_insert(why);
+                            maybe_applied.get_or_insert(why);
                             Refusal { leader_url: None, retry_after: None, error }
                         }
-                        Attempt::Failed(error) => return Err(after_doubt(doubt, error)),
+                        Attempt::Failed(error) => return Err(final_error(maybe_applied, error)),
                     }
                 }
             };
             if !deadline.pause(refusal.retry_after).await {
-                return Err(after_doubt(doubt, refusal.error));
+                return Err(final_error(maybe_applied, refusal.error));
             }
         }
     }
 
     /// The idempotency key of the write, if the cluster remembers such keys.
     fn key_of(&self, write: &Write) -> Result<Option<String>, Error> {
-        let is_remembered = self.inner.remembers_writes.load(Ordering::Relaxed);
+        let is_remembered = self.inner.uses_idempotency_keys.load(Ordering::Relaxed);
         match &write.repeat {
-            Repeat::Harmless | Repeat::Never => Ok(None),
+            Repeat::Idempotent | Repeat::Never => Ok(None),
             Repeat::Keyed(Some(_)) if !self.inner.accepts_keys.load(Ordering::Relaxed) => {
                 Err(Error::Refused {
                     message: "the cluster does not remember idempotency keys yet".to_owned(),
@@ -198,27 +198,27 @@ impl Client {
         }
     }
 
-    async fn attempt(&self, route: &Route, ask: &Ask, limit: Duration) -> Attempt {
-        let response = match self.send(&route.node, ask, limit + ANSWER_GRACE).await {
+    async fn attempt(&self, route: &Route, request: &RawRequest, limit: Duration) -> Attempt {
+        let response = match self.send(&route.node, request, limit + RESPONSE_GRACE).await {
             Ok(response) => response,
             Err(error) => {
                 self.remember(None);
                 let why = error.why(&route.node);
                 return match error {
                     SendError::NotSent(_) => {
-                        *lock(&self.inner.out_of_reach) = Some(route.node.clone());
+                        *lock(&self.inner.unreachable_leader) = Some(route.node.clone());
                         let error = Error::NoLeader { why };
                         Attempt::Refused(Refusal { leader_url: None, retry_after: None, error })
                     }
-                    SendError::Broken(_) | SendError::Late => Attempt::Failed(Error::Unknown { why }),
+                    SendError::Broken(_) | SendError::TimedOut => Attempt::Failed(Error::Unknown { why }),
                 };
             }
         };
-        match reply::meaning(&response, true) {
-            Meaning::Done => Attempt::Answered(Some(response)),
-            Meaning::NotFound => Attempt::Answered(None),
-            Meaning::Final(error) => Attempt::Failed(error),
-            Meaning::Again(refusal) => {
+        match reply::classify(&response, true) {
+            ReplyKind::Done => Attempt::Answered(Some(response)),
+            ReplyKind::NotFound => Attempt::Answered(None),
+            ReplyKind::Final(error) => Attempt::Failed(error),
+            ReplyKind::Retryable(refusal) => {
                 // A busy leader is still the leader. Any other refusal means that this node does not lead.
                 if response.status() != StatusCode::TOO_MANY_REQUESTS {
                     let leader = refusal.leader_url.as_deref().and_then(|url| self.route_to(url));
@@ -229,8 +229,7 @@ impl Client {
         }
     }
 
-    /// Reads from any node, until the deadline passes. `None` means that the subject of the read, such as the
-    /// key, does not exist.
+    /// Reads from any node, until the deadline passes. `None` means that the resource, such as the key, does not exist.
     pub(crate) async fn read(&self, read: Read) -> Result<Option<Response<Bytes>>, Error> {
         self.check_endpoints().await?;
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
@@ -239,7 +238,7 @@ impl Client {
             match self.read_round(&read, &deadline).await {
                 Round::Answered(response) => return Ok(response),
                 Round::Final(error) => return Err(error),
-                Round::Again(error) => last = error.or(last),
+                Round::Retryable(error) => last = error.or(last),
             }
             if !deadline.pause(None).await {
                 let why = "no node answered".to_owned();
@@ -258,27 +257,27 @@ impl Client {
             // The endpoints share the remaining time, so a paused node leaves some of it to the others.
             let (wait, target) = with_wait(&read.target, read.wait_until);
             let remaining = deadline.remaining().saturating_sub(wait);
-            let share = (remaining / (count - step) as u32).max(LEAST_READ_SHARE).min(remaining);
+            let share = (remaining / (count - step) as u32).max(MIN_READ_TIMEOUT).min(remaining);
             if share.is_zero() {
                 break;
             }
             let node = &self.inner.endpoints[index];
             let target = target.with_time("timeout", share);
-            let ask = Ask { headers: read.headers.clone(), ..Ask::get(target.as_str()) };
-            match self.send(node, &ask, share + wait).await {
+            let request = RawRequest { headers: read.headers.clone(), ..RawRequest::get(target.as_str()) };
+            match self.send(node, &request, share + wait).await {
                 Err(error) => failures.unanswered(node, error),
-                Ok(response) => match reply::meaning(&response, false) {
-                    Meaning::Done => {
+                Ok(response) => match reply::classify(&response, false) {
+                    ReplyKind::Done => {
                         self.inner.reader.store(index, Ordering::Relaxed);
                         return Round::Answered(Some(response));
                     }
-                    Meaning::NotFound => {
+                    ReplyKind::NotFound => {
                         self.inner.reader.store(index, Ordering::Relaxed);
                         return Round::Answered(None);
                     }
-                    Meaning::Again(refusal) => failures.refused(refusal.error),
-                    Meaning::Final(error @ Error::Timeout { .. }) => failures.refused(error),
-                    Meaning::Final(error) => return Round::Final(error),
+                    ReplyKind::Retryable(refusal) => failures.refused(refusal.error),
+                    ReplyKind::Final(error @ Error::Timeout { .. }) => failures.refused(error),
+                    ReplyKind::Final(error) => return Round::Final(error),
                 },
             }
         }
@@ -289,13 +288,13 @@ impl Client {
 /// The time for one attempt. A write that can be repeated leaves time for another node, in case the leader is
 /// paused or cut off.
 fn share(remaining: Duration, is_repeatable: bool) -> Duration {
-    if is_repeatable { (remaining / 2).max(LEAST_WRITE_SHARE).min(remaining) } else { remaining }
+    if is_repeatable { (remaining / 2).max(MIN_WRITE_TIMEOUT).min(remaining) } else { remaining }
 }
 
-/// The error of a write after an attempt that may have taken effect. Only the log itself can say that the
-/// data does not allow the write, and the log recognises the repetition.
-fn after_doubt(doubt: Option<String>, error: Error) -> Error {
-    match (doubt, error) {
+/// The error to report if an earlier attempt may have taken effect. The outcome stays unknown, except after a failed
+/// condition or a conflict: those come from the log itself, which would have recognised a duplicate.
+fn final_error(maybe_applied: Option<String>, error: Error) -> Error {
+    match (maybe_applied, error) {
         (None, error) => error,
         (Some(_), error @ (Error::PreconditionFailed { .. } | Error::Conflict { .. })) => error,
         (Some(why), Error::Unknown { .. }) => Error::Unknown { why },
@@ -304,7 +303,7 @@ fn after_doubt(doubt: Option<String>, error: Error) -> Error {
 }
 
 enum Attempt {
-    /// `None` means that the subject of the write does not exist.
+    /// `None` means that the resource does not exist.
     Answered(Option<Response<Bytes>>),
     /// Nothing was changed by this attempt.
     Refused(Refusal),
@@ -314,7 +313,7 @@ enum Attempt {
 /// The result of a round over all endpoints.
 enum Round {
     Answered(Option<Response<Bytes>>),
-    Again(Option<Error>),
+    Retryable(Option<Error>),
     Final(Error),
 }
 
@@ -323,7 +322,7 @@ enum Round {
 struct Failures {
     /// A node answered, but without the value.
     refused: Option<Error>,
-    /// A node accepted the request, but gave no answer.
+    /// A node accepted the request, but did not respond.
     silent: Option<String>,
     unreachable: Vec<String>,
 }
@@ -337,19 +336,19 @@ impl Failures {
         let why = error.why(node);
         match error {
             SendError::NotSent(_) => self.unreachable.push(why),
-            SendError::Broken(_) | SendError::Late => self.silent = Some(why),
+            SendError::Broken(_) | SendError::TimedOut => self.silent = Some(why),
         }
     }
 
     /// If no node even accepts a connection, waiting does not help, so the error is final.
     fn verdict(self, count: usize) -> Round {
         match (self.refused, self.silent) {
-            (Some(error), _) => Round::Again(Some(error)),
-            (None, Some(why)) => Round::Again(Some(Error::Timeout { why })),
+            (Some(error), _) => Round::Retryable(Some(error)),
+            (None, Some(why)) => Round::Retryable(Some(Error::Timeout { why })),
             (None, None) if self.unreachable.len() == count => {
                 Round::Final(Error::Unreachable { why: self.unreachable.join("; ") })
             }
-            (None, None) => Round::Again(None),
+            (None, None) => Round::Retryable(None),
         }
     }
 }

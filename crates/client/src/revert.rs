@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::Method;
 use serde::Deserialize;
 
-use crate::reply::{Cluster, found, odd, parse};
+use crate::reply::{Cluster, found, unexpected_reply, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::value::Encoding;
@@ -63,7 +63,7 @@ pub struct Revert {
     revision: u64,
     since: Option<u64>,
     writes: bool,
-    /// The place where the next part begins.
+    /// The position at which the next part begins.
     cursor: Option<String>,
     has_ended: bool,
     cluster: Cluster,
@@ -144,7 +144,7 @@ impl Revert {
         let headers = self.cluster.headers();
         let response = found(if self.writes {
             let write = Write::new(Method::POST, target.with("all", self.prefix.is_empty()), PART_TIMEOUT);
-            self.client.write(Write { repeat: Repeat::Harmless, headers, ..write }).await?
+            self.client.write(Write { repeat: Repeat::Idempotent, headers, ..write }).await?
         } else {
             self.client.read(Read { headers, ..Read::new(target, PART_TIMEOUT) }).await?
         })?;
@@ -152,7 +152,7 @@ impl Revert {
         self.cluster.learn(response.headers());
         let PartBody { since, next, changes, places } = parse(&response)?;
         let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
-            let key = rows::key(key, key_encoding).map_err(|why| odd(&response, why))?;
+            let key = rows::key(key, key_encoding).map_err(|why| unexpected_reply(&response, why))?;
             Ok(Difference { key, action, from, to, lease })
         };
         let differences = changes.into_iter().map(read).collect::<Result<_, Error>>()?;

@@ -1,4 +1,4 @@
-//! The path and the query of a request, with every text encoded.
+//! The path and the query of a request, with every string percent-encoded.
 
 use std::fmt::{Display, Write};
 use std::time::Duration;

@@ -69,7 +69,8 @@ impl Tls {
         Some(if ca.metadata().is_ok_and(|file| file.len() > 0) { ca } else { path.join("tls.crt") })
     }
 
-    /// Changes whenever one of the files does. A pipe can be read only once, so it never does.
+    /// A fingerprint that changes whenever one of the files does. Pipes are left out, because they can be read only
+    /// once.
     pub(crate) fn stamp(&self) -> Stamp {
         let ca = self.ca_file();
         let files =
@@ -82,7 +83,7 @@ impl Tls {
     }
 }
 
-/// The time and the length of each file.
+/// The modification time and the length of each file.
 pub(crate) type Stamp = Vec<Option<(SystemTime, u64)>>;
 
 fn roots_of_system() -> RootCertStore {

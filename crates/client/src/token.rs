@@ -1,4 +1,4 @@
-//! Keeps the token of a login young.
+//! Renews the token of a login before it expires.
 //!
 //! A token lives as long as it is used, but a node knows only its own requests, and forgets them when it restarts. A
 //! token that was made a moment ago is valid on all nodes. So a client exchanges its token before its first request,
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::client::lock;
-use crate::transport::{Ask, Transport};
+use crate::transport::{RawRequest, Transport};
 use crate::{Error, reply};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause if no node renews this token, because it is of another kind, or they have an older version.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Gets the old token and the new one.
+/// A callback that receives the old token and the new one.
 pub(crate) type OnRenewal = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 pub(crate) struct Token {
@@ -53,7 +53,7 @@ impl Token {
     }
 
     /// Renews the token now and from now on, unless that already happens. `anonymous` has no login of its own.
-    pub async fn keep_young(self: &Arc<Self>, anonymous: Transport, endpoints: &[String]) {
+    pub async fn keep_fresh(self: &Arc<Self>, anonymous: Transport, endpoints: &[String]) {
         let mut renewer = self.renewer.lock().await;
         if renewer.as_ref().is_none_or(JoinHandle::is_finished) {
             let pause = self.renew(&anonymous, endpoints).await;
@@ -65,11 +65,11 @@ impl Token {
     /// Returns the pause until the next renewal. Asks all nodes, because perhaps only one still accepts the token.
     async fn renew(&self, anonymous: &Transport, endpoints: &[String]) -> Duration {
         let old = lock(&self.current).clone();
-        let ask = Ask { headers: vec![("authorization", format!("Bearer {old}"))], ..Ask::get("/v1/token") };
+        let request = RawRequest { headers: vec![("authorization", format!("Bearer {old}"))], ..RawRequest::get("/v1/token") };
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
-            let (transport, endpoint, ask) = (anonymous.clone(), endpoint.clone(), ask.clone());
-            asked.spawn(async move { transport.send(&endpoint, &ask, TIMEOUT).await.ok() });
+            let (transport, endpoint, request) = (anonymous.clone(), endpoint.clone(), request.clone());
+            asked.spawn(async move { transport.send(&endpoint, &request, TIMEOUT).await.ok() });
         }
 
         let mut answers = 0;
@@ -81,7 +81,7 @@ impl Token {
             let Ok(Renewed { token, renew_after_ms }) = reply::parse(&response) else { continue };
             if token != old {
                 lock(&self.current).clone_from(&token);
-                lock(&self.on_renewal).iter().for_each(|tell| tell(&old, &token));
+                lock(&self.on_renewal).iter().for_each(|notify| notify(&old, &token));
             }
             return Duration::from_millis(renew_after_ms.max(1));
         }

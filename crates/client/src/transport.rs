@@ -41,8 +41,8 @@ pub(crate) enum SendError {
     NotSent(String),
     /// The request may have arrived.
     Broken(String),
-    /// The request was sent, and no answer came in time.
-    Late,
+    /// The request was sent, and no response came in time.
+    TimedOut,
 }
 
 impl SendError {
@@ -50,14 +50,14 @@ impl SendError {
         match self {
             SendError::NotSent(why) => format!("{node}: {why}"),
             SendError::Broken(why) => format!("the connection to {node} broke: {why}"),
-            SendError::Late => format!("{node} did not answer in time"),
+            SendError::TimedOut => format!("{node} did not answer in time"),
         }
     }
 }
 
 /// A request without the address of a node.
 #[derive(Clone)]
-pub(crate) struct Ask {
+pub(crate) struct RawRequest {
     pub method: Method,
     /// The path and the query.
     pub target: String,
@@ -65,7 +65,7 @@ pub(crate) struct Ask {
     pub body: Bytes,
 }
 
-impl Ask {
+impl RawRequest {
     pub fn json(method: Method, target: &str, body: String) -> Self {
         let headers = vec![("content-type", "application/json".to_owned())];
         Self { method, target: target.to_owned(), headers, body: body.into() }
@@ -145,7 +145,7 @@ impl Transport {
     /// Makes sure that the token, if there is one, is exchanged for a newer one in time.
     pub(crate) async fn keep_login(&self, endpoints: &[String]) {
         if let Some(Authorization::Token(token)) = &self.authorization {
-            token.keep_young(self.anonymous(), endpoints).await;
+            token.keep_fresh(self.anonymous(), endpoints).await;
         }
     }
 
@@ -159,20 +159,20 @@ impl Transport {
         Self { pool: self.pool.clone(), authorization: None, member: None }
     }
 
-    /// Sends `ask` to `node` (`http://host:port`) and reads the whole reply within `limit`.
+    /// Sends `raw` to `node` (`http://host:port`) and reads the whole reply within `limit`.
     pub(crate) async fn send(
         &self,
         node: &str,
-        ask: &Ask,
+        raw: &RawRequest,
         limit: Duration,
     ) -> Result<Response<Bytes>, SendError> {
-        let request = self.authorized(build(node, ask)?);
-        tokio::time::timeout(limit, self.exchange(request)).await.unwrap_or(Err(SendError::Late))
+        let request = self.authorized(build(node, raw)?);
+        tokio::time::timeout(limit, self.exchange(request)).await.unwrap_or(Err(SendError::TimedOut))
     }
 
-    /// Sends `ask` to `node`. Returns when the reply begins.
-    pub(crate) async fn begin(&self, node: &str, ask: &Ask) -> Result<Response<Incoming>, SendError> {
-        self.request(self.authorized(build(node, ask)?)).await
+    /// Sends `raw` to `node`. Returns when the reply begins.
+    pub(crate) async fn begin(&self, node: &str, raw: &RawRequest) -> Result<Response<Incoming>, SendError> {
+        self.request(self.authorized(build(node, raw)?)).await
     }
 
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {
@@ -202,12 +202,12 @@ impl Transport {
     }
 }
 
-fn build(node: &str, ask: &Ask) -> Result<Request<Full<Bytes>>, SendError> {
-    let mut request = Request::builder().method(ask.method.clone()).uri(format!("{node}{}", ask.target));
-    for (name, value) in &ask.headers {
+fn build(node: &str, raw: &RawRequest) -> Result<Request<Full<Bytes>>, SendError> {
+    let mut request = Request::builder().method(raw.method.clone()).uri(format!("{node}{}", raw.target));
+    for (name, value) in &raw.headers {
         request = request.header(*name, value);
     }
-    request.body(Full::new(ask.body.clone())).map_err(|error| SendError::NotSent(error.to_string()))
+    request.body(Full::new(raw.body.clone())).map_err(|error| SendError::NotSent(error.to_string()))
 }
 
 /// The innermost cause of an error: "Connection refused" says more than "client error (Connect)".

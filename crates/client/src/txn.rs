@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use http::Method;
 
-use crate::reply::{found, is_replay, odd, parse};
+use crate::reply::{found, is_replay, unexpected_reply, parse};
 use crate::rows::{Row, present};
 use crate::target::Target;
 use crate::value::{Encoding, InvalidJson};
@@ -208,7 +208,7 @@ struct TxnBody<'a> {
 }
 
 impl Client {
-    /// Makes a transaction.
+    /// Executes a transaction.
     pub async fn txn(&self, txn: &Txn, options: &WriteOptions) -> Result<TxnReply, Error> {
         options.only(false, false)?;
         let mut write = self.key_write(Method::POST, Target::new("/v1/txn"), options);
@@ -217,7 +217,7 @@ impl Client {
         let response = found(self.write(write).await?)?;
         let TxnBody { succeeded, revision, results } = parse(&response)?;
         let results = results.into_iter().map(|result| op_reply(result.get()));
-        let results = results.collect::<Result<_, _>>().map_err(|why| odd(&response, why))?;
+        let results = results.collect::<Result<_, _>>().map_err(|why| unexpected_reply(&response, why))?;
         Ok(TxnReply { succeeded, revision, results, is_replay: is_replay(&response) })
     }
 }

@@ -30,7 +30,7 @@ pub struct LogFormat {
 /// The reply of `/status`. [`NodeStatus`] can't get more fields, because programs construct it.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct WholeStatus {
+pub(crate) struct FullStatus {
     #[serde(flatten)]
     pub node: NodeStatus,
     #[serde(default)]
@@ -41,7 +41,7 @@ pub(crate) struct WholeStatus {
     pub leader_reason: Option<LeaderReason>,
 }
 
-impl WholeStatus {
+impl FullStatus {
     /// Whether a write may have a key that the caller has chosen, even if the client adds none by itself.
     pub fn accepts_keys(&self) -> bool {
         self.node.idempotency_keys
@@ -50,18 +50,18 @@ impl WholeStatus {
 }
 
 impl Client {
-    pub(crate) async fn whole_status_of(&self, endpoint: &str) -> Result<WholeStatus, Error> {
-        reply::parse_status(&self.ask(endpoint, "/status").await?)
+    pub(crate) async fn full_status_of(&self, endpoint: &str) -> Result<FullStatus, Error> {
+        reply::parse_status(&self.get_from(endpoint, "/status").await?)
     }
 
-    /// Returns `None` if the node at `endpoint` has no cluster yet, or runs a version that does not say.
+    /// Returns `None` if the node at `endpoint` has no cluster yet, or runs a version that does not report formats.
     pub async fn log_format_of(&self, endpoint: &str) -> Result<Option<LogFormat>, Error> {
-        Ok(self.whole_status_of(endpoint).await?.log_format)
+        Ok(self.full_status_of(endpoint).await?.log_format)
     }
 
     /// Returns `None` if the node at `endpoint` does not lead, or runs a version that does not say why.
     pub async fn leader_reason_of(&self, endpoint: &str) -> Result<Option<LeaderReason>, Error> {
-        Ok(self.whole_status_of(endpoint).await?.leader_reason)
+        Ok(self.full_status_of(endpoint).await?.leader_reason)
     }
 
     /// The log formats as the leader sees them.

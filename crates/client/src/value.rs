@@ -18,7 +18,7 @@ pub enum Value {
     Bytes(Bytes),
 }
 
-/// The error for a text that is not valid JSON.
+/// The error for a string that is not valid JSON.
 #[derive(Debug, thiserror::Error)]
 #[error("not valid JSON: {0}")]
 pub struct InvalidJson(#[from] serde_json::Error);
@@ -40,12 +40,12 @@ impl Value {
         Self::Bytes(bytes.into())
     }
 
-    /// Stores any type of serde's as JSON.
+    /// Serializes any value as JSON.
     pub fn of(value: &impl Serialize) -> Result<Self, InvalidJson> {
         Ok(Self::Json(serde_json::to_string(value)?))
     }
 
-    /// Reads the value as a type of serde's.
+    /// Deserializes the value from JSON.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, InvalidJson> {
         Ok(serde_json::from_slice(self.as_bytes())?)
     }

@@ -1,4 +1,4 @@
-//! A copy of some keys that follows their changes, and the leader of an election that follows from one.
+//! A local copy of some keys that a watch keeps current, and an election observer that is built on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct View {
 pub struct Observer {
     contenders: View,
     /// The last result, if there was one.
-    told: Option<Option<Leader>>,
+    reported: Option<Option<Leader>>,
 }
 
 impl Client {
@@ -59,7 +59,7 @@ impl Client {
         // Only this call checks the name.
         self.leader(name).await?;
         let contenders = self.view(&KeyRange::prefix(Queue::Elections.prefix(name))).await?;
-        Ok(Observer { contenders, told: None })
+        Ok(Observer { contenders, reported: None })
     }
 }
 
@@ -132,11 +132,11 @@ impl Observer {
                 revision: first.revision,
             });
             let is_current = self.contenders.watch.is_some();
-            if is_current && self.told.as_ref() != Some(&leader) {
-                self.told = Some(leader.clone());
+            if is_current && self.reported.as_ref() != Some(&leader) {
+                self.reported = Some(leader.clone());
                 return Ok(leader);
             }
-            self.contenders.changed().await.inspect_err(|_| self.told = None)?;
+            self.contenders.changed().await.inspect_err(|_| self.reported = None)?;
         }
     }
 }

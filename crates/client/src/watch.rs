@@ -18,27 +18,27 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{self, Cluster, Meaning, odd};
+use crate::reply::{self, Cluster, ReplyKind, unexpected_reply};
 use crate::requests::Deadline;
 use crate::rows::Row;
 use crate::sse::{Event, Parser};
 use crate::target::Target;
-use crate::transport::{Ask, SendError, Transport, root_cause};
+use crate::transport::{RawRequest, SendError, Transport, root_cause};
 use crate::{Change, Client, Error, KeyRange, ReadOptions};
 
 /// A node sends at least an empty event every 10 s. A node that is silent for longer has lost this connection.
-const LONGEST_SILENCE: Duration = Duration::from_secs(15);
-/// A watch asks this often whether its node is still there.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// A watch probes its node at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1500);
-/// The time for the answer to that question, unless the node has needed longer to begin the watch.
+/// The timeout of a probe, unless the node has needed longer to begin the watch.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time in which a node must begin its reply. A node that is behind waits for the others.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the watch looks for a node that answers, if nothing else is said.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A stream that lasts this long has worked, even if it had no event.
-const WORKED_AFTER: Duration = Duration::from_secs(1);
-/// The longest text of a refusal that the client reads.
+/// The default time for which a watch tries to reconnect before it returns an error.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A stream that lasts this long counts as established, even if it had no event.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// The longest error body that the client reads.
 const MAX_REFUSAL_BYTES: usize = 64 * 1024;
 
 /// All changes that were made at one revision.
@@ -61,9 +61,9 @@ pub struct Watch {
     /// The index of the endpoint that is asked first.
     node: usize,
     stream: Option<Stream>,
-    patience: Duration,
-    /// Runs since the last sign of life from a node.
-    silence: Option<Deadline>,
+    reconnect_timeout: Duration,
+    /// The deadline for reconnecting, counted from the last sign of life from a node.
+    reconnect_deadline: Option<Deadline>,
 }
 
 struct Stream {
@@ -75,8 +75,8 @@ struct Stream {
     probing: JoinSet<()>,
 }
 
-/// A failure that another node may not have.
-struct Again(Error);
+/// A failure after which the watch tries another node.
+struct Retryable(Error);
 
 #[derive(Deserialize)]
 struct ChangesBody<'a> {
@@ -117,17 +117,17 @@ impl Client {
             is_seen: listed == revision,
             node: self.inner.reader.load(Ordering::Relaxed),
             stream: None,
-            patience: DEFAULT_TIMEOUT,
-            silence: None,
+            reconnect_timeout: DEFAULT_TIMEOUT,
+            reconnect_deadline: None,
         };
         // Errors such as a missing permission show at once.
         watch.connect().await?;
-        watch.patience = PATIENCE;
+        watch.reconnect_timeout = RECONNECT_TIMEOUT;
         Ok(watch)
     }
 
-    /// The revision after every write that was acknowledged before this call. It is read together with the
-    /// first key of the range, for which everybody has the permission who may watch the range.
+    /// The revision after every write that was acknowledged before this call. It is read together with the first key of
+    /// the range, because every user who may watch the range may also read that key.
     async fn newest_revision(&self, range: &KeyRange) -> Result<u64, Error> {
         let first = match range {
             KeyRange::All => "",
@@ -145,8 +145,8 @@ impl Client {
 impl Watch {
     /// Sets for how long the watch looks for a node that answers before [`Watch::next`] returns an error. The
     /// default is 30 s.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    pub fn set_patience(&mut self, reconnect_timeout: Duration) {
+        self.reconnect_timeout = reconnect_timeout;
     }
 
     /// All changes up to this revision have been returned. A new watch after this revision continues exactly
@@ -157,10 +157,9 @@ impl Watch {
 
     /// Waits for the next changes.
     ///
-    /// After [`Error::Unreachable`] and other errors that pass, call this function again: nothing is missed.
-    /// After [`Error::Compacted`], which also reports that another cluster now answers, read the present state and
-    /// start a new watch. The function can be used in
-    /// `tokio::select!`, because nothing is lost when it is cancelled.
+    /// After [`Error::Unreachable`] and other transient errors, call this function again: nothing is missed. After
+    /// [`Error::Compacted`], which also reports that another cluster now responds, read the current state and start a
+    /// new watch. The function is cancel safe, so it can be used in `tokio::select!`.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         loop {
             self.connect().await?;
@@ -168,17 +167,17 @@ impl Watch {
             let event = match stream.next().await {
                 Ok(event) => event,
                 Err(why) => {
-                    if stream.opened_at.elapsed() > WORKED_AFTER {
+                    if stream.opened_at.elapsed() > STABLE_AFTER {
                         // The node may have been gone for as long as it takes to notice that.
-                        self.silence = Some(Deadline::after(self.patience.saturating_sub(PROBE_TIMEOUT)));
+                        self.reconnect_deadline = Some(Deadline::after(self.reconnect_timeout.saturating_sub(PROBE_TIMEOUT)));
                     }
-                    self.leave(Error::Timeout { why }).await?;
+                    self.fail_over(Error::Timeout { why }).await?;
                     continue;
                 }
             };
             // A node without a leader accepts a watch, and then ends it with an error.
-            if event.name != "error" || stream.opened_at.elapsed() > WORKED_AFTER {
-                self.silence = None;
+            if event.name != "error" || stream.opened_at.elapsed() > STABLE_AFTER {
+                self.reconnect_deadline = None;
             }
             match event.name.as_str() {
                 "change" => {
@@ -191,10 +190,10 @@ impl Watch {
                 }
                 "error" => {
                     self.stream = None;
-                    let Again(error) = refusal(&problem(&event.data))?;
-                    self.leave(error).await?;
+                    let Retryable(error) = refusal(&problem(&event.data))?;
+                    self.fail_over(error).await?;
                 }
-                // An id without an event moves the watch on while nothing happens.
+                // An id without an event is a progress notification, which advances the revision while nothing changes.
                 _ => {
                     let revision = event.id.and_then(|id| id.parse().ok());
                     if let Some(revision) = revision.filter(|revision| *revision > self.revision) {
@@ -210,13 +209,13 @@ impl Watch {
         while self.stream.is_none() {
             match self.open().await? {
                 Ok(stream) => self.stream = Some(stream),
-                Err(Again(error)) => self.leave(error).await?,
+                Err(Retryable(error)) => self.fail_over(error).await?,
             }
         }
         Ok(())
     }
 
-    async fn open(&mut self) -> Result<Result<Stream, Again>, Error> {
+    async fn open(&mut self) -> Result<Result<Stream, Retryable>, Error> {
         self.client.check_endpoints().await?;
         let endpoints = &self.client.inner.endpoints;
         let node = &endpoints[self.node % endpoints.len()];
@@ -224,17 +223,17 @@ impl Watch {
         let mut headers = self.cluster.headers();
         // A cluster that was put back from a copy of its files has the same id, but lacks that revision.
         headers.extend(self.is_seen.then(|| ("last-event-id", self.revision.to_string())));
-        let ask = Ask { headers, ..Ask::get(target.as_str()) };
-        // One paused node must not use up much more than the patience that is left.
-        let left = self.silence.as_ref().map_or(self.patience, Deadline::remaining);
+        let request = RawRequest { headers, ..RawRequest::get(target.as_str()) };
+        // One paused node must not use up much more than the rest of the reconnect timeout.
+        let left = self.reconnect_deadline.as_ref().map_or(self.reconnect_timeout, Deadline::remaining);
         let (asked_at, limit) = (Instant::now(), left.clamp(2 * PROBE_TIMEOUT, BEGIN_TIMEOUT));
-        let begun = timeout(limit, self.client.begin(node, &ask));
-        let response = match begun.await.unwrap_or(Err(SendError::Late)) {
+        let begun = timeout(limit, self.client.begin(node, &request));
+        let response = match begun.await.unwrap_or(Err(SendError::TimedOut)) {
             Ok(response) => response,
             Err(error @ SendError::NotSent(_)) => {
-                return Ok(Err(Again(Error::Unreachable { why: error.why(node) })));
+                return Ok(Err(Retryable(Error::Unreachable { why: error.why(node) })));
             }
-            Err(error) => return Ok(Err(Again(Error::Timeout { why: error.why(node) }))),
+            Err(error) => return Ok(Err(Retryable(Error::Timeout { why: error.why(node) }))),
         };
         let (head, body) = response.into_parts();
         if head.status.is_success() {
@@ -255,16 +254,16 @@ impl Watch {
         refusal(&Response::from_parts(head, body)).map(Err)
     }
 
-    /// Turns to the next node. Returns the error if no node has answered for too long.
-    async fn leave(&mut self, error: Error) -> Result<(), Error> {
+    /// Switches to the next node. Returns the error if no node has responded for too long.
+    async fn fail_over(&mut self, error: Error) -> Result<(), Error> {
         self.stream = None;
         self.node = self.node.wrapping_add(1);
-        let patience = self.patience;
-        let silence = self.silence.get_or_insert_with(|| Deadline::after(patience));
-        if silence.pause(None).await {
+        let reconnect_timeout = self.reconnect_timeout;
+        let reconnect_deadline = self.reconnect_deadline.get_or_insert_with(|| Deadline::after(reconnect_timeout));
+        if reconnect_deadline.pause(None).await {
             return Ok(());
         }
-        self.silence = None;
+        self.reconnect_deadline = None;
         Err(error)
     }
 }
@@ -277,7 +276,7 @@ impl Stream {
                 return Ok(event);
             }
             let frame = tokio::select! { biased;
-                frame = timeout_at(self.heard_at + LONGEST_SILENCE, self.body.frame()) => frame,
+                frame = timeout_at(self.heard_at + IDLE_TIMEOUT, self.body.frame()) => frame,
                 _ = self.probing.join_next() => return Err("the node does not answer".to_owned()),
             };
             let frame = frame.map_err(|_| "the node is silent".to_owned())?;
@@ -297,8 +296,8 @@ impl Stream {
 async fn until_unresponsive(transport: Transport, node: String, limit: Duration) {
     loop {
         sleep(PROBE_INTERVAL).await;
-        // Any answer will do. A node that refuses new connections may still serve this one.
-        if let Err(SendError::Late) = transport.send(&node, &Ask::get("/livez"), limit).await {
+        // Any response will do. A node that refuses new connections may still serve this one.
+        if let Err(SendError::TimedOut) = transport.send(&node, &RawRequest::get("/livez"), limit).await {
             return;
         }
     }
@@ -308,7 +307,7 @@ fn read_changes(data: &str) -> Result<Changes, Error> {
     let response = problem(data);
     let body: ChangesBody = reply::parse(&response)?;
     let changes: Result<_, _> = body.changes.into_iter().map(Row::change).collect();
-    Ok(Changes { revision: body.revision, changes: changes.map_err(|why| odd(&response, why))? })
+    Ok(Changes { revision: body.revision, changes: changes.map_err(|why| unexpected_reply(&response, why))? })
 }
 
 /// The data of an event as if it were the body of a reply. A problem names its status.
@@ -323,12 +322,12 @@ fn problem(data: &str) -> Response<Bytes> {
     response
 }
 
-/// Interprets a refusal: an error that every node would give, or one that passes.
-fn refusal(response: &Response<Bytes>) -> Result<Again, Error> {
-    match reply::meaning(response, false) {
-        Meaning::Again(refusal) => Ok(Again(refusal.error)),
-        Meaning::Final(error @ (Error::Timeout { .. } | Error::Server { .. })) => Ok(Again(error)),
-        Meaning::Final(error) => Err(error),
-        Meaning::Done | Meaning::NotFound => Err(odd(response, "not an event")),
+/// Classifies a refusal: `Ok` for a transient error, and `Err` for one that every node would return.
+fn refusal(response: &Response<Bytes>) -> Result<Retryable, Error> {
+    match reply::classify(response, false) {
+        ReplyKind::Retryable(refusal) => Ok(Retryable(refusal.error)),
+        ReplyKind::Final(error @ (Error::Timeout { .. } | Error::Server { .. })) => Ok(Retryable(error)),
+        ReplyKind::Final(error) => Err(error),
+        ReplyKind::Done | ReplyKind::NotFound => Err(unexpected_reply(response, "not an event")),
     }
 }

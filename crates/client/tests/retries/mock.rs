@@ -1,4 +1,4 @@
-//! A small test node: HTTP/1.1 over TCP. A closure decides each answer, and the node counts the requests.
+//! A mock node: HTTP/1.1 over TCP. A closure decides each response, and the node counts the requests.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// The reaction of the test node to a request.
 #[derive(Clone, Debug)]
-pub enum Act {
+pub enum Behavior {
     Reply(u16, String),
     /// Reads the request, then closes the connection. The client cannot know the outcome.
     Break,
@@ -19,22 +19,22 @@ pub enum Act {
     EventsThenBreak(String),
 }
 
-pub struct Toy {
+pub struct MockNode {
     pub url: String,
-    seen: Arc<Mutex<Vec<Asked>>>,
+    seen: Arc<Mutex<Vec<SeenRequest>>>,
 }
 
 #[derive(Clone)]
-struct Asked {
+struct SeenRequest {
     /// Such as `PUT /key/a?timeout=5000ms`.
     line: String,
     /// All lines of the head, in lower case.
     head: String,
 }
 
-impl Toy {
+impl MockNode {
     /// `answer` gets the request line (`PUT /key/a?timeout=5000ms`).
-    pub async fn start(answer: impl Fn(&str) -> Act + Send + Sync + 'static) -> Self {
+    pub async fn start(answer: impl Fn(&str) -> Behavior + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
         let (seen, answer) = (Arc::new(Mutex::new(Vec::new())), Arc::new(answer));
@@ -51,7 +51,7 @@ impl Toy {
     pub fn headers(&self, method: &str, name: &str) -> Vec<String> {
         let seen = self.seen.lock().expect("not poisoned").clone();
         let asked = seen.iter().filter(|asked| asked.line.starts_with(method));
-        let value = |asked: &Asked| {
+        let value = |asked: &SeenRequest| {
             asked.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ").map(str::to_owned))
         };
         asked.filter_map(value).collect()
@@ -68,32 +68,32 @@ impl Toy {
 }
 
 /// A URL that refuses connections.
-pub async fn nobody() -> String {
+pub async fn closed_port() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     format!("http://{}", listener.local_addr().expect("bound"))
 }
 
 async fn serve(
     mut stream: TcpStream,
-    seen: Arc<Mutex<Vec<Asked>>>,
-    answer: Arc<impl Fn(&str) -> Act + Send + Sync>,
+    seen: Arc<Mutex<Vec<SeenRequest>>>,
+    answer: Arc<impl Fn(&str) -> Behavior + Send + Sync>,
 ) {
     let mut buffer = Vec::new();
     while let Some(asked) = request(&mut stream, &mut buffer).await {
-        let act = answer(&asked.line);
+        let behavior = answer(&asked.line);
         seen.lock().expect("not poisoned").push(asked);
-        match act {
-            Act::Break => return,
-            Act::Hang => std::future::pending::<()>().await,
-            Act::Events(ref text) | Act::EventsThenBreak(ref text) => {
+        match behavior {
+            Behavior::Break => return,
+            Behavior::Hang => std::future::pending::<()>().await,
+            Behavior::Events(ref text) | Behavior::EventsThenBreak(ref text) => {
                 let head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n";
                 let sent = stream.write_all(format!("{head}{text}").as_bytes()).await;
-                if sent.is_err() || matches!(act, Act::EventsThenBreak(_)) {
+                if sent.is_err() || matches!(behavior, Behavior::EventsThenBreak(_)) {
                     return;
                 }
                 std::future::pending::<()>().await;
             }
-            Act::Reply(status, body) => {
+            Behavior::Reply(status, body) => {
                 let head = format!(
                     "HTTP/1.1 {status} X\r\ncontent-type: application/json\r\netag: \"7\"\r\ncontent-length: {}\r\n\r\n",
                     body.len()
@@ -107,7 +107,7 @@ async fn serve(
 }
 
 /// Reads one request with its body; `None` at the end of the connection.
-async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<Asked> {
+async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<SeenRequest> {
     loop {
         if let Some(end) = buffer.windows(4).position(|window| window == b"\r\n\r\n") {
             let head = String::from_utf8_lossy(&buffer[..end]).to_ascii_lowercase();
@@ -117,7 +117,7 @@ async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Option<Asked> 
                 let line = String::from_utf8_lossy(&buffer[..end]);
                 let line = line.lines().next().unwrap_or_default().trim_end_matches(" HTTP/1.1").to_owned();
                 buffer.drain(..total);
-                return Some(Asked { line, head });
+                return Some(SeenRequest { line, head });
             }
         }
         let mut chunk = [0; 4096];
