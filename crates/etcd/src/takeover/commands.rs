@@ -138,6 +138,7 @@ pub fn later(etcd: &StoppedEtcd) -> io::Result<Vec<Command>> {
     for alarm in &etcd.alarms {
         commands.extend(set_alarm(alarm.member_id, alarm.alarm(), true)?.map(|op| command(op, None, member)));
     }
+
     for entry in etcd.log.ahead.iter().filter(|entry| entry.kind != MEMBER_CHANGE) {
         commands.extend(translate(&entry.data, member)?);
     }
@@ -151,6 +152,7 @@ fn translate(request: &Bytes, member: u64) -> io::Result<Option<Command>> {
     {
         return Ok(None);
     }
+
     let Request { header, kind } = decode(request.clone())?;
     let op = kind.ok_or_else(|| unknown("request")).and_then(op)?;
     Ok(op.map(|op| command(op, header, member)))
@@ -181,9 +183,11 @@ fn command(op: Op, header: Option<Header>, member: u64) -> Command {
         Op::Compact(_) | Op::SetAlarm(_) | Op::LeaseGrant(_) => Some(caller::Who::Member(member)),
         _ => (!user.is_empty()).then_some(caller::Who::User(user)),
     };
+
     // etcd accepts these changes from an old login, too, such as an older JSON Web Token.
     let allows_old_login = matches!(op, Op::ChangeUsers(_) | Op::LeaseRevoke(_));
     let auth_revision = if allows_old_login { u64::MAX } else { auth_revision };
+
     let caller = who.map(|who| Caller { who: Some(who), auth_revision });
     Command { op: Some(op), caller, ..Command::default() }
 }
@@ -251,14 +255,16 @@ fn set_alarm(member: u64, alarm: AlarmType, raised: bool) -> io::Result<Option<O
 
 impl Txn {
     fn translate(self) -> io::Result<log::Txn> {
-        let operations =
-            |branch: Vec<TxnOp>| branch.into_iter().map(TxnOp::translate).collect::<io::Result<_>>();
         Ok(log::Txn {
             compares: self.compares.into_iter().map(Compare::translate).collect::<io::Result<_>>()?,
-            success: operations(self.success)?,
-            failure: operations(self.failure)?,
+            success: translate_branch(self.success)?,
+            failure: translate_branch(self.failure)?,
         })
     }
+}
+
+fn translate_branch(branch: Vec<TxnOp>) -> io::Result<Vec<log::TxnOp>> {
+    branch.into_iter().map(TxnOp::translate).collect()
 }
 
 impl TxnOp {

@@ -89,6 +89,7 @@ impl MemberList {
                 .child(name)
                 .map_or(Ok(EtcdMember::default()), |part| Ok(serde_json::from_str(&part.value)?))
         };
+
         let mut list = Self::default();
         for (key, member) in snapshot.store.list(&["0", "members"]) {
             let (id, name) = (id(key.as_bytes())?, part(member, "attributes")?.name);
@@ -100,6 +101,7 @@ impl MemberList {
         if let Some(unknown) = snapshot.voters.iter().find(|id| !list.members.contains_key(id)) {
             return Err(ambiguous_voters(format_args!("its snapshot has no URL for the voter {unknown:x}")));
         }
+
         let removed = snapshot.store.list(&["0", "removed_members"]);
         list.removed = removed.map(|(key, _)| id(key.as_bytes())).collect::<io::Result<_>>()?;
         Ok(list)
@@ -120,6 +122,7 @@ impl MemberList {
         let Details { name, peer_urls, is_promotion } =
             if context.is_empty() { Details::default() } else { serde_json::from_slice(&context)? };
         let peer_urls = peer_urls.unwrap_or_default();
+
         let others = self.members.iter().filter(|(other, _)| **other != id);
         let is_url_taken = others.flat_map(|(_, other)| &other.peer_urls).any(|url| peer_urls.contains(url));
         if self.removed.contains(&id) || is_url_taken {

@@ -65,6 +65,7 @@ async fn begin(
         tracing::warn!("{warning}");
     }
 
+    // A sole voter has every committed entry, so it needs no agreement.
     if !data.founds && !stopped.voters().eq([data.member]) {
         return takeover.wait_for_others(data);
     }
@@ -77,6 +78,7 @@ fn reconcile(known: Option<EtcdData>, now: EtcdData, etcd_dir: &str) -> io::Resu
     let position = |data: &EtcdData| (data.cluster, data.member, data.term, data.index);
     match known {
         Some(known) if position(&known) == position(&now) => Ok(known),
+        // etcd's log has changed since this node chose a source, so that choice may be wrong.
         Some(known) if known.source != 0 => Err(has_run_since(etcd_dir)),
         _ => Ok(now),
     }

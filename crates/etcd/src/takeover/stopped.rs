@@ -51,9 +51,11 @@ impl StoppedEtcd {
                 format!("the members are in member/snap/*.snap, and in the log after it: {error}"),
             )
         });
+
         let from_raft = later.and_then(|later| MemberList::from_snapshot(&snapshot)?.after(&later));
         let from_database = MemberList::from_database(&database)?.after(&log.ahead)?;
         let MemberList { members, removed } = members::choose(&version, from_database, from_raft)?;
+
         if removed.contains(&log.member) {
             return Err(invalid(format!(
                 "this member was removed from its etcd cluster. {}",

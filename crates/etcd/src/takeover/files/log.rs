@@ -105,6 +105,7 @@ impl EtcdLog {
         if log.member == 0 {
             return Err(invalid("etcd's log does not name its member"));
         }
+
         let (last, known) = (log.last.index, applied.max(log.committed));
         if last < known {
             return Err(incomplete(format_args!(
@@ -119,7 +120,8 @@ impl EtcdLog {
         match record.kind {
             METADATA => {
                 let Metadata { member, cluster } = decode(data)?;
-                (self.member, self.cluster) = (member, cluster);
+                self.member = member;
+                self.cluster = cluster;
             }
             ENTRY => {
                 let entry: LogEntry = decode(data)?;
@@ -132,7 +134,7 @@ impl EtcdLog {
                 // A leader has sent this snapshot, because the member was too far behind.
                 if index > self.last.index || term > self.last.term {
                     self.last = LogId { term, index };
-                    (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
+                    self.clear_ahead();
                     if index > applied {
                         return Err(unfinished(
                             "etcd has received a snapshot, and has not put it into its database",
@@ -148,20 +150,28 @@ impl EtcdLog {
     fn add(&mut self, entry: LogEntry, applied: LogIndex) -> io::Result<()> {
         let Some(position) = entry.index.checked_sub(applied + 1) else {
             // This entry replaces all later ones, too.
-            (self.ahead, self.ahead_bytes) = (Vec::new(), 0);
+            self.clear_ahead();
             return Ok(());
         };
         if position > self.ahead.len() as u64 {
             return Err(lacks_entries(entry.index));
         }
+
+        // An entry replaces all earlier entries from its index on.
         let replaced = self.ahead.drain(position as usize..);
         self.ahead_bytes -= replaced.map(|entry| entry.data.len()).sum::<usize>();
         self.ahead_bytes += entry.data.len();
         self.ahead.push(entry);
+
         match self.ahead_bytes > MAX_AHEAD_BYTES {
             true => Err(unfinished("etcd's database is far behind its log")),
             false => Ok(()),
         }
+    }
+
+    fn clear_ahead(&mut self) {
+        self.ahead = Vec::new();
+        self.ahead_bytes = 0;
     }
 }
 
@@ -179,7 +189,8 @@ pub fn entries_after(
     after: LogIndex,
     is_wanted: fn(&LogEntry) -> bool,
 ) -> io::Result<Vec<LogEntry>> {
-    let (mut entries, mut last) = (Vec::<LogEntry>::new(), after);
+    let mut entries = Vec::<LogEntry>::new();
+    let mut last = after;
     read_from(disk, after, &mut |record| match record.kind {
         ENTRY => {
             let entry: LogEntry = decode(record.data)?;
@@ -187,6 +198,7 @@ pub fn entries_after(
                 return Err(lacks_entries(entry.index));
             }
             last = entry.index.max(after);
+            // An entry replaces all earlier entries from its index on, even if it is not wanted itself.
             entries.truncate(entries.partition_point(|kept| kept.index < entry.index));
             entries.extend(Some(entry).filter(|entry| entry.index > after && is_wanted(entry)));
             Ok(())
@@ -221,12 +233,14 @@ fn read_from(
             first.and_then(|(_, first)| Some((LogIndex::from_str_radix(first, 16).ok()?, name.clone()))),
         );
     }
+
     let start = files.iter().rposition(|(first, _)| *first <= index).ok_or_else(|| match files.is_empty() {
         true => invalid(format_args!(
             "{DIRECTORY} has no log. If etcd had another directory for it (--wal-dir), move it here, or replace {DIRECTORY} by a link"
         )),
         false => lacks_entries(files[0].0),
     })?;
+
     let mut crc = 0;
     for (position, (_, name)) in files.iter().enumerate().skip(start) {
         let mut file = LogFile::open(disk, name, position + 1 == files.len())?;
@@ -286,6 +300,7 @@ impl<'a> LogFile<'a> {
         if start > self.bytes {
             return if self.has_only_zeros()? { Ok(None) } else { Err(self.corrupt_record()) };
         }
+
         self.input.read_exact(&mut length)?;
         let (message_bytes, padding) = match i64::from_le_bytes(length) {
             0 if !self.is_last || self.has_only_zeros()? => return Ok(None),
@@ -297,6 +312,7 @@ impl<'a> LogFile<'a> {
         if end > self.bytes {
             return Err(self.corrupt_record());
         }
+
         let mut bytes = vec![0; (end - start) as usize];
         self.input.read_exact(&mut bytes)?;
         let bytes = Bytes::from(bytes);
@@ -305,6 +321,8 @@ impl<'a> LogFile<'a> {
             self.at = end;
             return Ok(Some(record));
         }
+
+        // A torn write is tolerated only at the very end of the log.
         if self.is_last && has_empty_sector(start, &bytes) && self.has_only_zeros()? {
             return Ok(None);
         }

@@ -43,8 +43,9 @@ impl ReadAt for DatabaseFile {
         read.bytes += out.len() as u64;
         if read.logged_at.elapsed() > PROGRESS_INTERVAL {
             read.logged_at = Instant::now();
-            let (read, all) = (read.bytes >> 20, self.file.len()? >> 20);
-            tracing::info!("Reading etcd's data: {read} of {all} MiB");
+            let read_mib = read.bytes >> 20;
+            let total_mib = self.file.len()? >> 20;
+            tracing::info!("Reading etcd's data: {read_mib} of {total_mib} MiB");
         }
         Ok(())
     }

@@ -107,7 +107,8 @@ pub fn objection(witness: &Report, suspect: &Report) -> Option<String> {
         return None;
     }
 
-    let (name, starts) = (&witness.name, known.run.starts);
+    let name = &witness.name;
+    let starts = known.run.starts;
     if !boot.descends_from(known.run) {
         return Some(format!(
             "{name} knows of a start of {} that its data directory lacks (number {starts}): this directory is a copy, or was put back to an older one",

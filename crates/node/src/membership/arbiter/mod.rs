@@ -138,7 +138,9 @@ impl Arbiter {
         let is_new = self.member_since.is_some_and(|since| now < since + FIRST_CALL_TIMEOUT);
         let rivals = Rivals::find(me, &members, round, is_new);
         self.stance.rivals = rivals.members();
-        (self.stance.side_size, self.stance.side_has_quorum) = rivals.own_count();
+        let (side_size, side_has_quorum) = rivals.own_count();
+        self.stance.side_size = side_size;
+        self.stance.side_has_quorum = side_has_quorum;
 
         let action = match forks::evaluate(me, &members, self.record.fence.as_ref(), &round.refusals) {
             History::Removed => Action::Remove,

@@ -127,13 +127,15 @@ impl Registration {
 
     /// Refuses a member whose log has lost entries, or that cannot read the entries to come.
     fn check_log(&self, from: MemberId, request: &pb::RegisterRequest) -> Result<(), Status> {
-        let (name, last) = (&self.local.config.name, request.last.map(log_id));
+        let name = &self.local.config.name;
+        let last = request.last.map(log_id);
         let peer = self.consensus.peer(from).filter(|_| !request.has_answered);
         if let Some(acknowledged) = peer.and_then(|peer| peer.acknowledged_beyond(request.term, last)) {
             return Err(self.lost_entries(from, last.map(|last| last.index), acknowledged.index));
         }
 
-        let (version, needed) = (Version::from_message(request.version.clone()), self.store.newest_format());
+        let version = Version::from_message(request.version.clone());
+        let needed = self.store.newest_format();
         if version.format < needed {
             let why = format!(
                 "version {} reads log entries up to format {}, and the cluster uses format {needed}: start this node with a newer version, {name} runs {}",

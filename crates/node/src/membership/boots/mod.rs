@@ -166,8 +166,14 @@ impl PeerBoots {
     pub fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let stored = data_dir::load_peers(disk.as_ref())?.unwrap_or_default();
         let known = stored.runs.into_iter().map(decode).collect();
-        let (applied, replaced, withdrawn, alarmed) = Default::default();
-        Ok(Self { disk, known: Mutex::new(known), applied, replaced, withdrawn, alarmed })
+        Ok(Self {
+            disk,
+            known: Mutex::new(known),
+            applied: Mutex::default(),
+            replaced: Mutex::default(),
+            withdrawn: Mutex::default(),
+            alarmed: Mutex::default(),
+        })
     }
 
     pub fn classify(&self, member: MemberId, last: &BootRecord) -> Verdict {
@@ -268,6 +274,7 @@ impl PeerBoots {
         if next == *self.known.lock() {
             return Ok(());
         }
+
         let entry = |(member, last): (&MemberId, &BootRecord)| pb::PeerRun {
             member: member.0,
             starts: last.run.starts,

@@ -181,7 +181,8 @@ impl Registration {
                 if let Some(asked) = in_time { asked } else { asking.await }
             };
             let (asked, asked_late) = join(asking_prompt, join_all(late.iter().map(ask))).await;
-            let (others, asked) = ([prompt, late].concat(), [asked, asked_late].concat());
+            let others = [prompt, late].concat();
+            let asked = [asked, asked_late].concat();
 
             let is_accepted = others.is_empty() || asked.iter().any(Result::is_ok);
             if is_accepted {
@@ -192,6 +193,7 @@ impl Registration {
             if !members.is_empty() && is_found && asked.iter().all(Result::is_ok) {
                 return;
             }
+
             for (member, asked) in others.iter().zip(asked) {
                 if let Err(why) = asked
                     && began.elapsed() > WARN_AFTER
@@ -387,10 +389,12 @@ impl Registration {
         };
         let reply = self.call(member, has_answered, register).await?;
         self.versions.note(member, Version::from_message(reply.version));
+
         let runs =
             reply.runs.into_iter().map(|known| (MemberId(known.member), BootRecord::from_message(known)));
         let others = runs.filter(|(id, _)| *id != self.consensus.me());
         self.learn(others).await.map_err(|error| error.to_string())?;
+
         registered.run.store(true, Ordering::Relaxed);
         registered.address.store(!reply.reached_at.is_empty(), Ordering::Relaxed);
         if !reply.reached_at.is_empty() {
@@ -484,7 +488,8 @@ impl Registration {
         &self,
         change: impl FnOnce(&PeerBoots) -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
-        let (runs, addresses) = (self.boots.clone(), self.consensus.addresses().clone());
+        let runs = self.boots.clone();
+        let addresses = self.consensus.addresses().clone();
         let job = move || change(&runs).map(|()| addresses.set_client_urls(runs.client_urls()));
         self.local.small_files.write(job).await
     }

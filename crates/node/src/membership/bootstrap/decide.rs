@@ -96,6 +96,7 @@ pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
     if let Some(step) = follow_existing_cluster(me, &responded) {
         return step;
     }
+
     if me.joins {
         let urls: Vec<&str> = responses.iter().map(|(url, _)| url.as_str()).collect();
         let waits = match urls.is_empty() {
@@ -104,6 +105,8 @@ pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
         };
         return Step::Wait([vec![waits], refusals(responses)].concat().join(". "));
     }
+
+    // Bootstrapping needs every peer, because all nodes must compute the same initial cluster.
     if responded.len() < responses.len() {
         return Step::Wait(describe_missing_peers(responses));
     }
@@ -173,6 +176,7 @@ fn follow_existing_cluster(me: &LocalState, responded: &[(&str, &PeerResponse)])
     if bootstrapped.iter().any(|(_, bootstrapped)| Some(bootstrapped.cluster) == recorded) {
         return Some(Step::Bootstrap);
     }
+
     let (url, first) = *bootstrapped.first()?;
     if let Some((other, _)) = bootstrapped.iter().find(|(_, other)| other.cluster != first.cluster) {
         // One of the two may be about to be abandoned. If both are live, only an operator can resolve this.
@@ -230,6 +234,7 @@ fn initial_cluster(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Resu
         .collect();
     nodes.insert(&me.name, (me.incarnation, me.advertise.as_ref()));
     let names: Vec<&MemberName> = nodes.keys().copied().collect();
+
     let mut initial_members = Vec::with_capacity(names.len());
     for (name, (incarnation, advertise)) in &nodes {
         let url = match (advertise, names.iter().find(|other| *other != name)) {
@@ -240,7 +245,9 @@ fn initial_cluster(me: &LocalState, responded: &[(&str, &PeerResponse)]) -> Resu
         };
         initial_members.push(InitialMember { name: (*name).clone(), incarnation: *incarnation, url });
     }
-    Ok(InitialCluster::new(initial_members))
+    let set = InitialCluster::new(initial_members);
+    assert!(set.names(me.incarnation), "a node is a member of the initial cluster that it computes");
+    Ok(set)
 }
 
 /// The URL by which `witness` reaches the node with that incarnation.
@@ -319,6 +326,7 @@ pub fn must_abandon(me: &LocalState, set: &InitialCluster, responses: &PeerRespo
         answer_of(initial_member).is_some_and(|response| response.incarnation != initial_member.incarnation)
     };
     let majority = set.len() / 2 + 1;
+
     // A member that rejected this initial cluster never started it, but a wiped member may have. This node has taken
     // part in nothing, so it does not count.
     let may_have_acted = set

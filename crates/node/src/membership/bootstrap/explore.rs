@@ -213,7 +213,8 @@ fn act(world: &World, node: usize) -> World {
         Decision::Stay => {}
         Decision::Abandon => {
             state.refused.extend(recorded);
-            (state.recorded, state.bootstrapped) = (None, false);
+            state.recorded = None;
+            state.bootstrapped = false;
         }
         Decision::Record { set, refuses } => {
             state.refused.extend(recorded.filter(|_| refuses));
@@ -273,7 +274,9 @@ fn successors(world: &World) -> Vec<World> {
             let mut killed = world.clone();
             killed.kills -= 1;
             let memory = &mut killed.nodes[node];
-            (memory.found, memory.before, memory.round) = Default::default();
+            memory.found = Default::default();
+            memory.before = Default::default();
+            memory.round = Default::default();
             next.push(killed);
         }
         if world.wipes > 0 {

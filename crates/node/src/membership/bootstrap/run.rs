@@ -45,6 +45,7 @@ pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<
         }
     };
     let hellos = join_all(urls.iter().map(ask)).await;
+
     let mut discovered_peers = local.discovered_peers.lock();
     for (url, Hello { response, .. }) in responded(&hellos) {
         discovered_peers.retain(|known| known.url != *url);
@@ -119,6 +120,7 @@ impl Bootstrap {
             if let Some(bootstrapped) = local.identity.lock().begun() {
                 return Ok(bootstrapped);
             }
+
             let etcd = local.identity.lock().etcd.clone();
             if let Some(etcd) = etcd {
                 if let Some(why) = self.continue_etcd(&etcd).await? {
@@ -126,6 +128,7 @@ impl Bootstrap {
                 }
                 continue;
             }
+
             let (step, hellos) = self.search(waiting.since.elapsed()).await;
             match step {
                 Step::Wait(why) => waiting.wait(&self.health, why).await,
@@ -245,12 +248,15 @@ impl Bootstrap {
         let local = &*self.local;
         let initial_members = local.identity.lock().founders().cloned();
         let has_only_seed = || self.log.last_id().is_some_and(|last| last.index == 0);
+
         while let Some(set) = initial_members.as_ref().filter(|_| has_only_seed()) {
             tokio::time::sleep(SLOW_ROUND_INTERVAL).await;
             if consensus.leader().is_some() {
                 continue;
             }
+
             let hellos = ask_all(local, &local.config.peers).await;
+            // The log is checked again, because an entry may have arrived during the round.
             if has_only_seed() && must_abandon(&me(local, BTreeSet::new()), set, &responses(&hellos)) {
                 tracing::warn!(
                     "cluster {} can never have a majority, because initial members gave it up. Starting again with an empty state",

@@ -46,21 +46,25 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
         return Ok(JoinOutcome::Wait(why));
     }
     // Prefer the leader's address. Any other member will do too, because it redirects to the leader.
-    let (mut url, mut leader_known) = (None, false);
+    let mut url = None;
+    let mut leader_known = false;
     for (member_url, hello) in members {
         let leader = hello.leader.and_then(|leader| hello.urls.iter().find(|(id, _)| *id == leader));
         url = url.or(Some(member_url.clone()));
-        if let (Some((_, leader_url)), false) = (leader, leader_known) {
-            (url, leader_known) = (Some(leader_url.clone()), true);
+        if !leader_known && let Some((_, leader_url)) = leader {
+            url = Some(leader_url.clone());
+            leader_known = true;
         }
     }
     let Some(url) = url else { return Ok(JoinOutcome::Wait("waiting for the cluster to answer".to_owned())) };
+
     // The arbiter chooses a cluster that does not list this node only if this node may be new there.
     let mut listed = responded(hellos)
         .filter(|(_, hello)| bootstrapped(hello))
         .flat_map(|(_, hello)| &hello.response.bootstrapped);
     let is_listed =
         listed.any(|bootstrapped| bootstrapped.members.iter().any(|(name, _)| *name == local.config.name));
+
     let reply = send_join_request(local, &url, cluster, is_listed).await;
     Ok(match reply {
         Ok(join_reply::Result::Accepted(member)) => {
@@ -90,6 +94,7 @@ fn explain_quorum_loss(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -
         .filter(|(_, bootstrapped)| bootstrapped.cluster == cluster && !bootstrapped.members.is_empty())
         .max_by_key(|(committed, _)| *committed);
     let (_, bootstrapped) = newest?;
+
     let me = (local.config.name.clone(), local.identity.lock().incarnation);
     // A rejoined node is listed under both its old and its new incarnation.
     let is_lost = |name: &&MemberName| {
@@ -97,8 +102,10 @@ fn explain_quorum_loss(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -
             responses().map(|response| (response.name.clone(), response.incarnation)).chain([me.clone()]);
         alive.filter(|(alive, _)| alive == *name).any(|alive| !bootstrapped.members.contains(&alive))
     };
+
     let names: BTreeSet<&MemberName> = bootstrapped.members.iter().map(|(name, _)| name).collect();
-    let (members, lost) = (names.len(), names.iter().copied().filter(is_lost).count());
+    let members = names.len();
+    let lost = names.iter().copied().filter(is_lost).count();
     (members - lost < members / 2 + 1).then(|| {
         format!(
             "the data directories of {lost} of {members} nodes are empty: no majority remembers cluster {cluster}, so it cannot recover by itself. {RECOVER}"
@@ -214,6 +221,7 @@ async fn add_learner(
     if request.cluster != cluster.0 {
         return Err(refused(format!("this is cluster {cluster}")));
     }
+
     let Ok(_change_guard) = members.changing.try_lock() else {
         return Err(wait("another change of the membership is in progress"));
     };
@@ -227,12 +235,15 @@ async fn add_learner(
             None => wait("the cluster has no leader"),
         });
     }
+
+    // A retry of a request that was already accepted gets the same id.
     if let Some(known) = view.members.iter().find(|member| member.incarnation == joiner.incarnation) {
         return Ok(known.id);
     }
     if !view.membership_committed || view.joint || !leads_as_voter(consensus.me(), &view) {
         return Err(wait("a change of the membership is in progress"));
     }
+
     let Slot { id, member, dropped } = find_slot(local, cluster, &view, &joiner).await?;
     tracing::warn!(
         "{} joins at {} as a learner (member {id}), and receives the data",
@@ -250,6 +261,8 @@ async fn find_slot(
     joiner: &JoiningNode,
 ) -> Result<Slot, join_reply::Result> {
     let id = member_id(cluster, &joiner.name, joiner.incarnation);
+
+    // A node with a known name replaces its previous incarnation, and any learners left by earlier attempts.
     let same_name = || view.members.iter().filter(|member| member.name == joiner.name);
     let learners = || same_name().filter(|member| !member.voter);
     if let Some(old) = same_name().find(|member| member.voter).or_else(|| learners().next()) {
@@ -261,6 +274,8 @@ async fn find_slot(
         let dropped = learners().map(|learner| learner.id).collect();
         return Ok(Slot { id, member: joiner.member(&old.url, aim), dropped });
     }
+
+    // Otherwise it may be a member that was added by URL, or taken over from etcd, and has not started yet.
     let dropped = BTreeSet::new();
     for awaited in view.members.iter().filter(|member| !member.has_started()) {
         // A member of etcd may start as a node of ours at another address.
@@ -271,6 +286,8 @@ async fn find_slot(
             }
         }
     }
+
+    // Otherwise it needs a new slot.
     if !joiner.is_new {
         let names: Vec<&str> = view.members.iter().map(|member| member.name.as_str()).collect();
         return Err(refused(format!(
@@ -293,6 +310,7 @@ async fn find_slot(
     )))
 }
 
+/// Refuses to replace a voter unless the other voters are a majority, because they must commit the change.
 fn check_quorum_without(view: &View, old: &MemberView) -> Result<(), join_reply::Result> {
     let voters = view.voters().count();
     if voters > voters / 2 + 1 {

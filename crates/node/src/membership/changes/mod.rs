@@ -172,6 +172,7 @@ impl Members {
         {
             return Err(not_leader(&self.consensus));
         }
+
         // A separate task completes the change even if the caller is cancelled, so that it is not left half done.
         let members = self.clone();
         let changed = tokio::spawn(async move { members.change_locally(change).await }).await;
@@ -185,6 +186,7 @@ impl Members {
         let client = self.local.dial(&leader.url).await;
         let mut client = client.map_err(|_| not_leader(&self.consensus))?;
         let reply = client.change_members(request).await.map_err(|status| unknown(status.to_string()))?;
+
         let reply = reply.into_inner();
         match reply.result {
             Some(Outcome::Done(member)) => {
@@ -230,10 +232,12 @@ impl Members {
             ProposeError::Unknown(why) | ProposeError::Stopped(why) => Error::Unknown { why },
         };
         let view = self.complete_last_change().await.map_err(failed)?;
+
         let find = |id: u64| {
             view.member(MemberId(id))
                 .ok_or_else(|| unfit(Unfit::MemberNotFound, format!("unknown member {}", MemberId(id))))
         };
+
         let (id, step) = match change {
             Change::Add(new) => {
                 check_url_is_free(&view.members, &new.url, None)?;
@@ -314,6 +318,7 @@ impl Members {
         let Ok(_change_guard) = self.changing.try_lock() else { return Ok(()) };
         let consensus = &self.consensus;
         let view = self.complete_last_change().await?;
+
         let wants_to_vote = |member: &&MemberView| match member.aim {
             Aim::Learn => self.local.config.autopilot && member.has_started(),
             Aim::Vote | Aim::Replace(_) => true,
@@ -326,6 +331,7 @@ impl Members {
             }
             return Ok(());
         };
+
         let replaced = match ready.aim {
             Aim::Replace(old) => view.member(old).filter(|old| old.voter),
             Aim::Learn | Aim::Vote => None,
@@ -340,9 +346,11 @@ impl Members {
             // The new leader continues the replacement.
             return Ok(());
         }
+
         if check_quorum_responds(consensus, Some(ready.id), replaced.map(|old| old.id)).await.is_err() {
             return Ok(());
         }
+
         let step = Step::Voters { promoted: Some(ready.id), removed: replaced.map(|old| old.id) };
         self.take_step(step, Cause::Cluster).await?;
         let place = replaced.map(|old| format!(", and replaces member {}", old.id)).unwrap_or_default();
@@ -356,8 +364,10 @@ impl Members {
         let consensus = &self.consensus;
         let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
         leading().ok_or(ProposeError::NotLeader)?;
+
         let prompt = consensus.timing().prompt();
         soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
+
         if consensus.view().joint {
             self.take_step(Step::Complete, Cause::Cluster).await?;
             tracing::warn!("completed an interrupted change of the membership");
@@ -440,9 +450,11 @@ async fn check_quorum_responds(
         (voters.clone().count(), voters.filter(is_responsive).count())
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;
+
     if soon(asked + consensus.timing().prompt(), || is_enough(count())).await {
         return Ok(());
     }
+
     let (all, answering) = count();
     if all == 0 {
         return Err(unfit(Unfit::LastVoter, "the last voter cannot be removed: all data would be lost"));

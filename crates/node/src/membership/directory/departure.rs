@@ -35,6 +35,7 @@ pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
     let recovers = identity.departure.as_ref().is_some_and(|departure| departure.recovers);
 
     if identity.is_departing() {
+        // Steps 1 to 3. The backup comes first, because `replace_member` moves the data away.
         if recovers && !has_backup {
             write_backup(config, world).await?;
         }
@@ -62,6 +63,7 @@ pub fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
         }
         Membership::None | Membership::Agreed(_) => unreachable!("only a member departs"),
     };
+
     let mut new = Identity::new(&old.name);
     new.departure.clone_from(&old.departure);
     new.kept.clone_from(&old.kept);
@@ -104,6 +106,8 @@ async fn write_backup(config: &Config, world: &World) -> io::Result<()> {
     disk.close("the member has departed");
     disk.wait_for_calls();
     written?;
+
+    // The backup gets its final name only after the fsync, so a file with that name is always complete.
     world.disk.rename(UNFINISHED_BACKUP, BACKUP)?;
     world.disk.sync_dir("")
 }

@@ -255,7 +255,8 @@ fn new_incarnation(name: &MemberName) -> Incarnation {
 }
 
 fn decode_membership(stored: pb::Cluster) -> io::Result<Membership> {
-    let (cluster, member) = (ClusterId(stored.id), MemberId(stored.member));
+    let cluster = ClusterId(stored.id);
+    let member = MemberId(stored.member);
     if stored.removed {
         return Ok(Membership::Removed { cluster, member });
     }

@@ -128,6 +128,7 @@ impl Directory {
             }
             Some(identity) => self.identity = identity,
         }
+
         match self.identity.membership {
             Membership::Removed { cluster, member } => return Ok(State::Removed(cluster, member)),
             Membership::None if is_unfinished(disk)? => {
@@ -155,6 +156,7 @@ impl Directory {
             }
         };
         self.log = log?;
+
         let peers = data_dir::load_peers(disk)?.unwrap_or_default();
         data_dir::load_addresses(disk)?;
         if !is_member {
@@ -185,7 +187,8 @@ impl Directory {
     /// Decides whether a repair can help. Another member can replace the database, whatever is wrong with it, but
     /// cannot restore the votes and entries that this node's log has lost.
     fn check_repairable(&self, state: State, peers: &Peers) -> State {
-        let (log, reached) = (index(self.log.last_id()), self.identity.table_index.unwrap_or_default());
+        let log = index(self.log.last_id());
+        let reached = self.identity.table_index.unwrap_or_default();
         // An outdated database may be from before the others joined.
         let has_others = !peers.runs.is_empty() || !self.is_sole_voter();
         match state {
@@ -215,13 +218,17 @@ impl Directory {
             return State::LogMissing;
         }
         let Some(found) = &self.table else { return State::DatabaseMissing };
-        let (last, applied, purged) = (self.log.last_id(), found.applied.last, self.log.last_purged());
+        let last = self.log.last_id();
+        let applied = found.applied.last;
+        let purged = self.log.last_purged();
 
-        let (table, reached) =
-            (index(applied), index(purged).max(self.identity.table_index.unwrap_or_default()));
+        // The database must have every entry that the log has purged, or that the identity has recorded for it.
+        let table = index(applied);
+        let reached = index(purged).max(self.identity.table_index.unwrap_or_default());
         if table < reached || (applied.is_none() && purged.is_some()) {
             return State::DatabaseOutdated { table, reached };
         }
+
         // A snapshot from the leader reaches the database before the log, and older versions do not record that.
         let may_be_received =
             found.is_received || (self.identity.table_index.is_none() && !self.is_sole_voter());
@@ -297,7 +304,12 @@ impl Directory {
     /// Removes the unfinished work of earlier boots from a usable directory.
     pub fn tidy(&mut self, disk: &dyn Disk) -> io::Result<()> {
         if matches!(self.state, State::WithoutCluster | State::UnfinishedTakeover) {
-            (self.log, self.table) = (FoundLog::default(), None);
+            assert!(
+                self.identity.begun().is_none(),
+                "the log and the database of a member are never discarded"
+            );
+            self.log = FoundLog::default();
+            self.table = None;
             data_dir::forget_log_and_store(disk)?;
         }
         if is_unfinished(disk)? { remove_unfinished_marker(disk) } else { Ok(()) }
@@ -325,6 +337,8 @@ impl Directory {
 
         let mut identity = self.identity;
         identity.count_start(disk)?;
+
+        // The marker must be durable before any data is written, so that a crash leaves no unmarked partial copy.
         disk.open(UNFINISHED_MARKER, true)?.sync()?;
         disk.sync_dir("")?;
         data_dir::forget_log_and_store(disk)?;
@@ -340,9 +354,12 @@ pub struct PendingImport {
 impl PendingImport {
     /// Commits the directory as a member's. The database and the log must already be durable.
     pub fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
+        assert!(matches!(membership, Membership::Bootstrapped { .. }), "an import ends with a cluster");
         self.identity.membership = membership;
         self.identity.departure = None;
         self.identity.save(disk)?;
+
+        // The marker is removed last. It is ignored once the identity names a cluster, so a crash here is harmless.
         remove_unfinished_marker(disk)
     }
 }

@@ -53,6 +53,7 @@ pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Re
     let (identity, log) = world.workers.run_blocking(read).await??;
     let member = identity.and_then(|identity| Some((identity.begun()?, identity)));
     let ((cluster, me), identity) = member.ok_or_else(|| invalid(cause))?;
+
     // Another member's database would contradict the entries that only this node still has.
     if let Some(alarm) = identity.alarm.as_ref().filter(|alarm| alarm.others_lost_it) {
         return Err(invalid(format!("{cause}. Nothing was changed, because {alarm}")));
@@ -79,26 +80,27 @@ pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Re
 impl Repair {
     /// The addresses at which other members may be. The membership itself is in the corrupt database.
     fn known_urls(&self) -> io::Result<BTreeSet<String>> {
-        let (disk, me) = (&*self.local.disk, self.me.0);
+        let disk = &*self.local.disk;
+        let me = self.me.0;
+
         let initial_members =
             self.local.identity.lock().founders().map(|set| set.members()).unwrap_or_default();
         let initial_members = initial_members.into_iter().map(|(id, member)| (id.0, member.url));
-        let met =
-            data_dir::load_peers(disk)?.unwrap_or_default().runs.into_iter().map(|it| (it.member, it.url));
-        let moved = data_dir::load_addresses(disk)?
-            .unwrap_or_default()
-            .moved
-            .into_iter()
-            .map(|it| (it.member, it.to));
+        let peers = data_dir::load_peers(disk)?.unwrap_or_default();
+        let met = peers.runs.into_iter().map(|it| (it.member, it.url));
+        let addresses = data_dir::load_addresses(disk)?.unwrap_or_default();
+        let moved = addresses.moved.into_iter().map(|it| (it.member, it.to));
 
         let others = initial_members.chain(met).chain(moved).filter(|(id, url)| *id != me && !url.is_empty());
         Ok(others.map(|(_, url)| url).chain(self.local.config.peers.iter().cloned()).collect())
     }
 
     async fn run(&self, mut urls: BTreeSet<String>, cause: &str) -> io::Result<()> {
-        let (began, mut rounds) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut rounds = 0;
         // The last reason why each member has sent no snapshot.
         let mut reasons = BTreeMap::new();
+
         while rounds < MIN_ROUNDS || began.elapsed() < SEARCH_TIMEOUT {
             for (url, hello) in self.members(&mut urls).await {
                 let name = &hello.response.name;
@@ -111,7 +113,7 @@ impl Repair {
                         return Ok(());
                     }
                     Err(FetchError::Sender(why)) => {
-                        drop(reasons.insert(name.clone(), format!("{name}: {why}")))
+                        reasons.insert(name.clone(), format!("{name}: {why}"));
                     }
                     Err(FetchError::Disk(error)) => return Err(error),
                 }
@@ -141,6 +143,7 @@ impl Repair {
                 .is_some_and(|bootstrapped| bootstrapped.cluster == self.cluster);
             is_ours && hello.member != Some(self.me)
         });
+
         let named = members.iter().flat_map(|(_, hello)| &hello.urls).filter(|(id, _)| *id != self.me);
         urls.extend(named.map(|(_, url)| url.clone()));
 
@@ -154,7 +157,10 @@ impl Repair {
 
     /// Returns a snapshot that this node's log continues, and its last entry.
     async fn fetch_from(&self, url: &str, hello: &Hello) -> Result<(ReceivedSnapshot, LogId), FetchError> {
-        let (cluster, from, to) = (self.cluster.0, self.me.0, hello.member.map_or(0, |member| member.0));
+        let cluster = self.cluster.0;
+        let from = self.me.0;
+        let to = hello.member.map_or(0, |member| member.0);
+        // An older snapshot would leave a gap before the first entry of this node's log.
         let at_least = self.log.last_purged().map_or(0, |purged| purged.index);
         let request = pb::FetchRequest {
             header: Some(pb::Header { cluster, from, to, ..Default::default() }),

@@ -43,15 +43,18 @@ pub async fn found_with<R: ReadAt + Sync>(
     import.identity.restore = Some(Restore { digest: backup.digest()?, ..Restore::default() });
 
     let url = config.advertise_url.clone().unwrap_or_else(|| config.url("127.0.0.1", config.port));
-    let (name, incarnation) = (import.identity.name.clone(), import.identity.incarnation);
+    let name = import.identity.name.clone();
+    let incarnation = import.identity.incarnation;
     let set = InitialCluster::new(vec![InitialMember { name: name.clone(), incarnation, url }]);
     let membership = bellwether_raft::founding_membership(&set.members())?;
     let restored = backup.restore_at(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
+
     let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;
     bellwether_raft::seed(&log, &set.members()).await?;
     // A new member must receive a snapshot instead of replaying this entry.
     log.purge(LogId { term: 0, index: 0 }).await?;
     log.flush().await?;
+
     let cluster = set.cluster();
     let member = member_id(cluster, &name, incarnation);
     import.finish(

@@ -72,7 +72,9 @@ impl Survivor {
     /// Reads a directory, and applies the log entries that its database lacks. These include uncommitted entries, whose
     /// writes were never acknowledged, so their clients must allow for either outcome.
     pub async fn open(config: &Config, disk: Arc<dyn Disk>, workers: &Workers) -> io::Result<Self> {
-        let (mut flaws, mut has_gaps) = (Vec::new(), false);
+        let mut flaws = Vec::new();
+        let mut has_gaps = false;
+
         let identity = unless_corrupt(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
         let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
         let (can_start, table) = match directory {
@@ -107,7 +109,8 @@ impl Survivor {
         store.log_is_durable_upto(LogIndex::MAX - 1);
 
         for stretch in salvage::stretches(disk.as_ref())? {
-            let (next, first) = (next_index(&store), stretch.indexes().start);
+            let next = next_index(&store);
+            let first = stretch.indexes().start;
             if first > next && has_database {
                 flaws.push(format!(
                     "the log has entries from {first} on, which are left out, because the database ends before entry {next}"
@@ -124,7 +127,8 @@ impl Survivor {
             apply(&stretch, &store, config)?;
         }
 
-        let (applied, revision) = (store.applied(), store.revision());
+        let applied = store.applied();
+        let revision = store.revision();
         if applied.last.is_none() && !can_start {
             flaws.push("the directory contains no data of a node".to_owned());
             return Err(invalid(flaws.join("; ")));
@@ -137,6 +141,7 @@ impl Survivor {
                 "no node can start on this directory, and writes after revision {revision} may be missing"
             ));
         }
+
         let ids = identity.as_ref().and_then(|identity| match identity.membership {
             Membership::Bootstrapped { cluster, member, .. } | Membership::Removed { cluster, member } => {
                 Some((cluster, member))
@@ -147,7 +152,10 @@ impl Survivor {
         let known = unless_corrupt(PeerBoots::load(disk.clone()), &mut flaws)?;
         let mut boots = known.map(|known| known.all()).unwrap_or_default();
         boots.extend(ids.map(|(_, member)| member).zip(identity.as_ref().and_then(Identity::last_boot)));
-        let (name, last, workers) = (identity.map(|identity| identity.name), applied.last, workers.clone());
+
+        let name = identity.map(|identity| identity.name);
+        let last = applied.last;
+        let workers = workers.clone();
         Ok(Self {
             name,
             ids,
@@ -174,7 +182,9 @@ impl Survivor {
                 apply(&stretch, &self.store, config)?;
             }
         }
-        (self.last, self.revision) = (self.store.applied().last, self.store.revision());
+
+        self.last = self.store.applied().last;
+        self.revision = self.store.revision();
         Ok(())
     }
 
@@ -250,12 +260,14 @@ fn salvage_database(
     flaws: &mut Vec<String>,
     has_gaps: &mut bool,
 ) -> io::Result<Option<FoundTable>> {
+    // The log is complete if its stretches cover all indexes from 0 without a gap.
     let stretches = salvage::stretches(disk.as_ref())?;
     let reach =
         |next, stretch: &Stretch| Some(stretch.indexes()).filter(|it| it.start <= next).map(|it| it.end);
     if stretches.iter().try_fold(0, reach).is_some_and(|end| end > 0) {
         return Ok(None);
     }
+
     let Salvaged { mended_pages, lost, keys, lost_leases } = match bellwether_store::salvage(disk) {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
             flaws.push(format!("nothing of the database can be salvaged: {error}"));

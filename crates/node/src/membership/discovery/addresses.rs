@@ -138,6 +138,7 @@ impl Locator {
                 guesses.into_iter().flatten().chain(self.local.config.peers.iter().cloned()).collect()
             }
         };
+
         let found = self.responding_urls(member, run, &candidates).await;
         let advertised = found.iter().find(|(url, hello)| hello.response.advertise.as_ref() == Some(url));
         let Some((url, _)) = advertised.or(found.first()) else { return here.map(|(url, _)| url) };
@@ -148,7 +149,8 @@ impl Locator {
     /// Finds the URL of a node that is the only member, and so has no peer to report it. Returns false if the node is
     /// unreachable.
     pub async fn locate_itself(&self) -> bool {
-        let (me, config) = (self.consensus.me(), &self.local.config);
+        let me = self.consensus.me();
+        let config = &self.local.config;
         let Some(known) = self.consensus.url_in_membership(me) else { return false };
         let moved = with_port(&known, config.port.into());
         let urls: Vec<String> = config.advertise_url.iter().cloned().chain([known]).chain(moved).collect();
@@ -204,7 +206,8 @@ impl Locator {
     /// The URLs at which a member responds, among those that this node and the other members know.
     async fn search(&self, member: MemberId) -> Vec<String> {
         let asked = self.local.known_urls(&self.consensus);
-        let (mut found, mut hints) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut hints = Vec::new();
         for (url, hello) in self.local.ask_each(asked.clone()).await {
             if hello.member == Some(member) {
                 found.push(url);
@@ -228,7 +231,8 @@ impl Locator {
             return;
         }
 
-        let (disk, name) = (self.local.disk.clone(), self.consensus.view().name_of(member).to_owned());
+        let disk = self.local.disk.clone();
+        let name = self.consensus.view().name_of(member).to_owned();
         let moved = Move { from, to: url.to_owned() };
         let save = move || {
             // Another caller may have found the same address, and had its turn first.

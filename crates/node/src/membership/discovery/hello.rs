@@ -70,12 +70,15 @@ fn decode(url: &str, reply: pb::HelloReply) -> io::Result<Hello> {
     };
     let knows = reply.knows.into_iter().map(known).collect::<io::Result<_>>()?;
     let founders = reply.founders.iter().map(InitialMember::decode).collect::<io::Result<Vec<_>>>()?;
-    let (mut members, mut urls) = (Vec::new(), Vec::new());
+
+    let mut members = Vec::new();
+    let mut urls = Vec::new();
     for member in reply.membership.unwrap_or_default().members {
         let (id, member) = decode_member(&member)?;
         urls.push((id, member.url));
         members.push((member.name, member.incarnation));
     }
+
     let response = PeerResponse {
         name: MemberName::parse(&me.name).map_err(invalid)?,
         incarnation: incarnation(&me.incarnation)?,

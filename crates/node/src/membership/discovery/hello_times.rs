@@ -36,7 +36,9 @@ impl HelloTimes {
         limit: Duration,
         call: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Option<Result<T, E>> {
-        let (times, asked, began) = (self.clone(), url.to_owned(), Instant::now());
+        let times = self.clone();
+        let asked = url.to_owned();
+        let began = Instant::now();
         let mut calling = tokio::spawn(async move {
             let result = tokio::time::timeout(limit, call).await.ok()?;
             Some(result.inspect(|_| times.note(asked, began.elapsed())))

@@ -36,18 +36,26 @@ fn voters(etcd: &EtcdData) -> BTreeSet<u64> {
 /// `others` are the responses of other members in one round.
 fn choose<'a>(me: &'a EtcdData, others: impl Iterator<Item = &'a EtcdData>) -> Choice {
     let voters = voters(me);
+
+    // Each voter counts once, even if it has responded at several URLs. Learners do not count.
     let responded = others.filter(|other| other.cluster == me.cluster).chain([me]);
     let responded: BTreeMap<u64, &EtcdData> = responded.map(|etcd| (etcd.member, etcd)).collect();
     let responded: Vec<&EtcdData> =
         responded.into_values().filter(|etcd| voters.contains(&etcd.member)).collect();
     let majority = voters.len() / 2 + 1;
+
     let followers = responded.iter().filter(|etcd| etcd.source == me.member).count();
     if me.source == me.member && followers >= majority {
         return Choice::Bootstrap;
     }
+
+    // A `source` of 0 means that the node follows no member yet. A node may switch if it follows no other member, or
+    // if the member that it follows has withdrawn by following a third one.
     let has_withdrawn =
         |etcd: &&EtcdData| etcd.member == me.source && ![0, etcd.member].contains(&etcd.source);
     let is_free = [0, me.member].contains(&me.source) || responded.iter().any(has_withdrawn);
+
+    // Only the newest log of a majority is certain to have every committed entry.
     let newest = responded.iter().max_by_key(|etcd| (etcd.term, etcd.index, etcd.member));
     match newest.filter(|newest| is_free && responded.len() >= majority && newest.member != me.source) {
         Some(newest) => Choice::Follow(newest.member),
@@ -61,6 +69,7 @@ impl Bootstrap {
         let local = &*self.local;
         let hellos = ask_all(local, &urls(etcd, &local.config.peers)).await;
         let me = local.identity.lock().incarnation;
+
         let is_copy = |hello: &Hello| {
             let theirs = hello.etcd.as_ref().map(|theirs| (theirs.cluster, theirs.member));
             theirs == Some((etcd.cluster, etcd.member)) && hello.response.incarnation != me
@@ -70,17 +79,20 @@ impl Bootstrap {
                 "the node at {url} has the data of the same member of etcd: give each node the directory of its own member"
             )));
         }
+
         let bootstrapped = responded(&hellos)
             .find_map(|(url, hello)| Some((url, hello.response.bootstrapped.as_ref()?.cluster)));
         if let Some((url, cluster)) = bootstrapped {
             return self.join_source(etcd, &hellos, url, cluster).await;
         }
+
         match choose(etcd, responded(&hellos).filter_map(|(_, hello)| hello.etcd.as_ref())) {
             Choice::Wait => Ok(Some(describe_wait(etcd, &hellos))),
             Choice::Follow(source) => self.change(EtcdData { source, ..etcd.clone() }).map(|()| None),
             Choice::Bootstrap => {
                 let members = etcd.members.clone().map(|members| with_addresses(members, etcd, &hellos, me));
                 self.change(EtcdData { members, founds: true, ..etcd.clone() })?;
+                // The next boot finds `founds` in the identity, and converts the data before it opens the directory.
                 Err(Exit::StartAfresh)
             }
         }
@@ -102,12 +114,14 @@ impl Bootstrap {
                 "waiting: the node at {url} belongs to cluster {cluster}, and not to the cluster of the etcd that this node takes over"
             )));
         }
+
         let mut known = responded(hellos).filter_map(|(_, hello)| hello.etcd.as_ref());
         if known.any(|theirs| theirs.founds && theirs.index < etcd.committed) {
             return Err(Exit::Failed(format!(
                 "this node's etcd has committed writes that the new cluster lacks, because etcd has run after the cluster took its data over. {ETCD_HAS_MORE}"
             )));
         }
+
         match join::ask(&self.local, cluster, hellos).await? {
             join::JoinOutcome::Accepted(member) => {
                 self.persist_join(cluster, member, None).await.map(|()| None).map_err(Exit::failed)
@@ -153,6 +167,7 @@ fn with_addresses(
         let mine = hello.response.knows.iter().find(|known| known.incarnation == me);
         found.extend(mine.map(|known| (etcd.member, known.url.clone())));
     }
+
     for member in &mut membership.members {
         member.url = found.remove(&member.id).unwrap_or_else(|| std::mem::take(&mut member.url));
     }

@@ -36,13 +36,17 @@ impl Takeover<'_> {
         commands: Vec<Command>,
     ) -> io::Result<()> {
         let Self { config, world, mut directory } = self;
-        let (began, disk, later) = (Instant::now(), &world.disk, commands.len());
+        let began = Instant::now();
+        let disk = &world.disk;
+        let later = commands.len();
         let membership = membership(config, &directory.identity, &data);
         directory.identity.etcd = Some(data.clone());
 
         let import = directory.begin_import(disk.as_ref())?;
-        let (to, workers, bytes) = (disk.clone(), world.workers.clone(), membership.clone());
-        let restore = move || backup.restore(&to, &workers, bytes, 0);
+        let target = disk.clone();
+        let workers = world.workers.clone();
+        let encoded_membership = membership.clone();
+        let restore = move || backup.restore(&target, &workers, encoded_membership, 0);
         let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
 
         let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::default())?;
@@ -56,7 +60,8 @@ impl Takeover<'_> {
         log.purge(FIRST).await?;
         log.flush().await?;
 
-        let (cluster, member) = (ClusterId(data.cluster), MemberId(data.member));
+        let cluster = ClusterId(data.cluster);
+        let member = MemberId(data.member);
         import.finish(disk.as_ref(), Membership::Bootstrapped { cluster, member, origin: Origin::Joined })?;
         tracing::info!(
             "Took over {keys} keys at revision {revision} from etcd, and {later} later changes from its log, in {:.1} s. The files of etcd are unchanged",
@@ -81,9 +86,11 @@ fn membership(config: &Config, identity: &Identity, data: &EtcdData) -> Bytes {
         // Without other members, nobody has used the URL that etcd knows.
         let known = if is_alone { config.own_url() } else { member.url.clone() };
         let url = config.advertise_url.clone().unwrap_or(known);
-        let (name, incarnation) = (identity.name.clone(), identity.incarnation);
+        let name = identity.name.clone();
+        let incarnation = identity.incarnation;
         *member = encode_member(member.id, &Member { name, url, incarnation, aim: Aim::Learn });
     }
+
     membership.configs = vec![VoterSet { voters: vec![data.member] }];
     membership.encode_to_vec().into()
 }
