@@ -193,7 +193,7 @@ impl Consensus {
         }
         let candidacy = ping.candidacy.map(|pb::Candidacy { priority, distances }| {
             let rtts =
-                rtts.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
+                distances.iter().map(|it| (MemberId(it.member), Duration::from_micros(it.microseconds)));
             Candidacy { priority, rtts: rtts.collect() }
         });
         self.inner.election.update(|election, now| election.on_ping(now, from, candidacy));
