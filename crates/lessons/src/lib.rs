@@ -100,9 +100,9 @@ pub enum Expect {
     Leader(String),
     /// The status of the last reply. A read is repeated until it has this status.
     Status(u16),
-    /// A text in the last reply. A read is repeated until its reply contains this text.
+    /// A substring of the last response. A read is repeated until its response contains this string.
     Reply(String),
-    /// The checker's judgement of the workload: `holds` or `broken`.
+    /// The checker's verdict on the workload: `holds` or `broken`.
     Verdict(String),
 }
 
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_lessons_are_understood() {
+    fn all_lessons_parse() {
         assert!(!names().is_empty());
         for name in files() {
             let file = FILES.get_file(format!("{name}.toml")).expect("it is listed");
@@ -193,8 +193,8 @@ mod tests {
         let page = include_str!("../../../docs/guides/lab.md");
         for part in ["do", "expect"] {
             let step = format!("title = 'a'\nabout = 'b'\n[[step]]\nsay = 'c'\n{part} = [{{nothing = 'd'}}]");
-            let told = Lesson::parse(&step).expect_err("`nothing` is unknown");
-            let (_, known) = told.split_once("expected one of ").expect("the error lists what is known");
+            let error = Lesson::parse(&step).expect_err("`nothing` is unknown");
+            let (_, known) = error.split_once("expected one of ").expect("the error lists what is known");
             for name in known.split('`').skip(1).step_by(2) {
                 let is_there =
                     [format!("`{name}`"), format!("`{name} = ")].iter().any(|code| page.contains(code));
@@ -203,7 +203,7 @@ mod tests {
         }
     }
 
-    /// A student must not pass by choosing the longest answer, or always the same place.
+    /// A student must not pass by always choosing the longest answer, or the answer in the same position.
     #[test]
     fn the_form_of_an_answer_does_not_give_it_away() {
         let lessons = names().into_iter().map(|name| Lesson::named(&name).expect("it is listed"));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told() {
+    fn an_invalid_lesson_is_rejected() {
         let lesson = "title = 'a'\nabout = 'b'\n[[step]]\nsay = 'c'\n";
         assert!(Lesson::parse(&format!("{lesson}do = [{{kill = 'leader'}}]")).is_ok());
         assert!(Lesson::parse(&format!("{lesson}do = [{{kil = 'leader'}}]")).is_err());

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 /// The exponent of YCSB. With 100,000 keys, the first key gets about a twelfth of all requests.
 const ZIPF_EXPONENT: f64 = 0.99;
-/// The number of different values. There are several, so that no system gains from equal values, and few, so
-/// that they stay in the processor's cache.
+/// The number of different values. There are several, so that no system gains from equal values, and few, so that they
+/// stay in the CPU cache.
 const VALUES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -32,10 +32,10 @@ pub enum Distribution {
 /// Chooses the keys of one client.
 pub struct Keys {
     count: u64,
-    how: How,
+    sampler: Sampler,
 }
 
-enum How {
+enum Sampler {
     Uniform,
     Zipf(Zipf<f64>),
     /// The next key for all clients.
@@ -45,21 +45,21 @@ enum How {
 impl Keys {
     /// `next` is shared by all clients of a load.
     pub fn new(distribution: Distribution, count: u64, next: &Rc<Cell<u64>>) -> Result<Self> {
-        let how = match distribution {
-            Distribution::Uniform => How::Uniform,
-            Distribution::Zipf => How::Zipf(Zipf::new(count as f64, ZIPF_EXPONENT).context("no keys")?),
-            Distribution::Sequential => How::Sequential(next.clone()),
+        let sampler = match distribution {
+            Distribution::Uniform => Sampler::Uniform,
+            Distribution::Zipf => Sampler::Zipf(Zipf::new(count as f64, ZIPF_EXPONENT).context("no keys")?),
+            Distribution::Sequential => Sampler::Sequential(next.clone()),
         };
-        Ok(Self { count, how })
+        Ok(Self { count, sampler })
     }
 
     /// Draws the number of a key.
     pub fn draw(&self, rng: &mut SmallRng) -> u64 {
-        match &self.how {
-            How::Uniform => rng.random_range(0..self.count),
+        match &self.sampler {
+            Sampler::Uniform => rng.random_range(0..self.count),
             // The ranks of the distribution begin with 1.
-            How::Zipf(zipf) => (zipf.sample(rng) as u64 - 1).min(self.count - 1),
-            How::Sequential(next) => next.replace((next.get() + 1) % self.count),
+            Sampler::Zipf(zipf) => (zipf.sample(rng) as u64 - 1).min(self.count - 1),
+            Sampler::Sequential(next) => next.replace((next.get() + 1) % self.count),
         }
     }
 }
@@ -105,18 +105,18 @@ mod tests {
         (0..10_000).map(|_| keys.draw(&mut rng)).collect()
     }
 
-    fn often(draws: &[u64], key: u64) -> usize {
+    fn frequency(draws: &[u64], key: u64) -> usize {
         draws.iter().filter(|drawn| **drawn == key).count()
     }
 
     #[test]
-    fn distributions_are_what_they_are_called() {
+    fn each_distribution_has_the_expected_frequencies() {
         let uniform = draws(Distribution::Uniform);
         assert!(uniform.iter().all(|key| *key < 100));
-        assert!((50..200).contains(&often(&uniform, 0)) && (50..200).contains(&often(&uniform, 99)));
+        assert!((50..200).contains(&frequency(&uniform, 0)) && (50..200).contains(&frequency(&uniform, 99)));
         let zipf = draws(Distribution::Zipf);
         assert!(zipf.iter().all(|key| *key < 100));
-        assert!(often(&zipf, 0) > 1000 && often(&zipf, 99) < 100);
+        assert!(frequency(&zipf, 0) > 1000 && frequency(&zipf, 99) < 100);
         assert_eq!(draws(Distribution::Sequential)[98..102], [98, 99, 0, 1]);
     }
 

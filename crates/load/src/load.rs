@@ -20,9 +20,9 @@ pub enum Workload {
     Txn,
     /// Reads of many keys in a row, clients spread over all nodes
     Range,
-    /// Writes, and watchers on all nodes that are told of each (with --etcd)
+    /// Writes, with watchers on all nodes that receive each of them (with --etcd)
     Watch,
-    /// Renewals of leases, one a client (with --etcd)
+    /// Lease renewals, with one lease per client (with --etcd)
     Lease,
 }
 
@@ -39,13 +39,13 @@ impl Workload {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Pace {
-    /// The client sends as soon as it has the last answer.
+    /// Closed loop: the client sends a request as soon as it has the previous response.
     Closed,
-    /// All clients together send this many requests per second, however slow the answers are.
+    /// Open loop: all clients together send this many requests per second, however slow the responses are.
     Open(f64),
 }
 
-/// The end of a measurement.
+/// The length of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
     Time(Duration),
@@ -71,8 +71,8 @@ pub struct Load {
     pub pace: Pace,
     pub warmup: Duration,
     pub extent: Extent,
-    /// The time after which a request is given up. It counts as an error, although it may have been carried
-    /// out or may still be.
+    /// The request timeout. A request that times out counts as an error, although it may have been executed or may
+    /// still be.
     pub timeout: Duration,
     pub seed: u64,
 }
@@ -84,8 +84,8 @@ impl Load {
     }
 }
 
-/// Longer than a server lets a request wait, so that the server's own answer comes first.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than a server's request timeout, so that the server's own response arrives first.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Default for Load {
     fn default() -> Self {
@@ -102,7 +102,7 @@ impl Default for Load {
             pace: Pace::Closed,
             warmup: Duration::from_secs(1),
             extent: Extent::Time(Duration::from_secs(10)),
-            timeout: ANSWER_TIMEOUT,
+            timeout: RESPONSE_TIMEOUT,
             seed: 1,
         }
     }

@@ -19,7 +19,7 @@ pub struct Outcome {
     /// The intended requests per second. `None` in a closed loop.
     pub intended_per_second: Option<f64>,
     pub seconds: f64,
-    /// Requests with a successful answer. For watchers, the events that they received.
+    /// Requests with a successful response. For watchers, the events that they received.
     pub operations: u64,
     pub per_second: f64,
     pub errors: u64,
@@ -34,13 +34,13 @@ pub struct Outcome {
     pub p99_us: u64,
     pub p999_us: u64,
     pub max_us: u64,
-    /// The longest time without a successful answer.
+    /// The longest time without a successful response.
     pub longest_gap_us: u64,
-    /// Processor seconds of this process per 1,000 operations.
+    /// CPU seconds of this process per 1,000 operations.
     pub client_cpu_per_1000: f64,
-    /// Processor seconds of all servers per 1,000 operations. `None` if their process ids are unknown.
+    /// CPU seconds of all servers per 1,000 operations. `None` if their process ids are unknown.
     pub server_cpu_per_1000: Option<f64>,
-    /// The memory of all servers in RAM at the end.
+    /// The resident memory of all servers at the end.
     pub server_resident_bytes: Option<u64>,
     /// The growth of that memory in the window, per operation.
     pub server_growth_bytes_per_operation: Option<f64>,
@@ -71,7 +71,7 @@ impl Outcome {
             errors: tally.errors.get(),
             missing: tally.missing.get(),
             lost_races: tally.lost.get(),
-            unanswered: tally.under_way.get(),
+            unanswered: tally.in_flight.get(),
             p50_us: latencies.value_at_quantile(0.5),
             p90_us: latencies.value_at_quantile(0.9),
             p99_us: latencies.value_at_quantile(0.99),

@@ -49,8 +49,8 @@ fn counts(outcome: &Outcome) -> Vec<Row> {
         ("races lost", outcome.lost_races),
     ];
     // The number of errors appears even if it is zero.
-    let told = rare.into_iter().filter(|(name, count)| *count > 0 || *name == "errors");
-    lines.extend(told.map(|(name, count)| (name, count.to_string())));
+    let shown = rare.into_iter().filter(|(name, count)| *count > 0 || *name == "errors");
+    lines.extend(shown.map(|(name, count)| (name, count.to_string())));
     lines.extend(outcome.first_error.iter().map(|error| ("first error", error.clone())));
     lines
 }

@@ -1,8 +1,8 @@
 //! Runs a load on a target, and fills a store before that.
 //!
-//! All clients run as tasks of one thread and share one tally. First they run through a warm-up. Then the
-//! window opens. Counts, latencies, and the processor time of the servers and of this process are measured
-//! between the two ends of the window. Only requests that *end* inside the window count.
+//! All clients run as tasks of one thread and share one tally. After a warm-up, the measurement window opens. Counts,
+//! latencies, and the CPU time of the servers and of this process are measured between the two ends of the window. Only
+//! requests that *end* inside the window count.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,30 +11,30 @@ use anyhow::{Context, Result};
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Client, ERROR_PAUSE, RunningLoad};
+use crate::client::{Client, ERROR_BACKOFF, RunningLoad};
 use crate::keys::{Values, write_key};
-use crate::load::{ANSWER_TIMEOUT, Load, Workload};
+use crate::load::{RESPONSE_TIMEOUT, Load, Workload};
 use crate::outcome::Outcome;
 use crate::target::{Route, Session, Target, spawn_each};
 use crate::window::measure;
 
 /// Runs the load and measures it. `servers` are the ids of the processes whose time and memory count.
 pub async fn run<T: Target>(target: &T, load: &Load, servers: &[u32], title: &str) -> Result<Outcome> {
-    let seen = if load.workload == Workload::Txn { look(target, load).await? } else { Rc::default() };
+    let seen = if load.workload == Workload::Txn { read_mod_revisions(target, load).await? } else { Rc::default() };
     let groups = target.sessions(load.route(), load.clients).await?;
     let shared = RunningLoad::new(load, seen)?;
     let clients = LocalSet::new();
     spawn_each(groups, &clients, |session, number| Ok(Client::new(session, shared.clone(), number)?.run()))?;
     let measured = clients.run_until(measure(load, servers, title, &shared.tally)).await?;
     let outcome = Outcome::new(load, &shared.tally, &measured);
-    // The clients notice the end at their next answer. A client that never gets one is dropped.
+    // The clients notice the end at their next response. A client that never gets one is dropped.
     drop(clients);
     Ok(outcome)
 }
 
 /// Reads the revision at which each key was last modified. Otherwise the first swap of each key would fail
 /// without any competing client.
-async fn look<T: Target>(target: &T, load: &Load) -> Result<Rc<[Cell<u64>]>> {
+async fn read_mod_revisions<T: Target>(target: &T, load: &Load) -> Result<Rc<[Cell<u64>]>> {
     let seen: Rc<[Cell<u64>]> = (0..load.keys).map(|_| Cell::new(0)).collect();
     let found = seen.clone();
     let read = async move |session: &mut T::Session, number: u64, key: &str| {
@@ -76,13 +76,13 @@ async fn with_each_key<T: Target>(
                 let number = next.replace(next.get() + 1);
                 write_key(&mut key, number);
                 for attempt in 1.. {
-                    let done = timeout(ANSWER_TIMEOUT, work(&mut session, number, &key)).await;
-                    let done = done.with_context(|| format!("no answer within {ANSWER_TIMEOUT:?}"))?;
+                    let done = timeout(RESPONSE_TIMEOUT, work(&mut session, number, &key)).await;
+                    let done = done.with_context(|| format!("no answer within {RESPONSE_TIMEOUT:?}"))?;
                     if done.is_ok() || attempt == ATTEMPTS {
                         done?;
                         break;
                     }
-                    sleep(ERROR_PAUSE).await;
+                    sleep(ERROR_BACKOFF).await;
                     session.recover().await;
                 }
             }

@@ -19,9 +19,9 @@ enum Phase {
     Over,
 }
 
-/// The result of a request that was answered.
+/// The result of a request that got a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum RequestResult {
     Done,
     /// A read that found nothing.
     Missing,
@@ -48,11 +48,11 @@ pub struct Tally {
     pub errors: Cell<u64>,
     pub missing: Cell<u64>,
     pub lost: Cell<u64>,
-    /// Requests that have begun and are not answered, including those of the warm-up.
-    pub under_way: Cell<u64>,
+    /// Requests that have been sent and have no response yet, including those of the warm-up.
+    pub in_flight: Cell<u64>,
     pub first_error: RefCell<Option<String>>,
-    /// The time of the last successful answer in the window, or the time at which the window opened.
-    answered: Cell<Option<Instant>>,
+    /// The time of the last successful response in the window, or the time at which the window opened.
+    responded_at: Cell<Option<Instant>>,
     longest_gap: Cell<Duration>,
 }
 
@@ -72,30 +72,30 @@ impl Tally {
             errors: Cell::default(),
             missing: Cell::default(),
             lost: Cell::default(),
-            under_way: Cell::default(),
+            in_flight: Cell::default(),
             first_error: RefCell::default(),
-            answered: Cell::default(),
+            responded_at: Cell::default(),
             longest_gap: Cell::default(),
         }))
     }
 
     pub fn open_window(&self) {
-        self.answered.set(Some(Instant::now()));
+        self.responded_at.set(Some(Instant::now()));
         self.phase.set(Phase::Window);
     }
 
     pub fn close_window(&self) {
-        self.note_answer(Instant::now());
+        self.note_response(Instant::now());
         self.phase.set(Phase::Over);
     }
 
-    /// The longest time in the window without a successful answer.
+    /// The longest time in the window without a successful response.
     pub fn longest_gap(&self) -> Duration {
         self.longest_gap.get()
     }
 
-    fn note_answer(&self, now: Instant) {
-        let gap = self.answered.replace(Some(now)).map(|last| now - last);
+    fn note_response(&self, now: Instant) {
+        let gap = self.responded_at.replace(Some(now)).map(|last| now - last);
         self.longest_gap.set(self.longest_gap.get().max(gap.unwrap_or_default()));
     }
 
@@ -123,22 +123,22 @@ impl Tally {
             }
             Phase::Window | Phase::Over => return None,
         };
-        bump(&self.under_way, 1);
+        bump(&self.in_flight, 1);
         Some(Ticket { in_window })
     }
 
     /// Counts a request that ended at `now`, inside the window. If the window ends by requests, counts only
     /// those that also began in the window.
-    pub fn end(&self, ticket: Ticket, since: Instant, now: Instant, answer: &Result<Answer>) {
-        self.under_way.set(self.under_way.get() - 1);
+    pub fn end(&self, ticket: Ticket, since: Instant, now: Instant, response: &Result<RequestResult>) {
+        self.in_flight.set(self.in_flight.get() - 1);
         if !self.is_open() || (self.outstanding.get().is_some() && !ticket.in_window) {
             return;
         }
-        match answer {
-            Ok(Answer::Lost) => bump(&self.lost, 1),
-            Ok(answer) => {
+        match response {
+            Ok(RequestResult::Lost) => bump(&self.lost, 1),
+            Ok(response) => {
                 bump(&self.operations, 1);
-                bump(&self.missing, u64::from(*answer == Answer::Missing));
+                bump(&self.missing, u64::from(*response == RequestResult::Missing));
                 self.record(since, now);
             }
             Err(error) => self.fail(error),
@@ -152,7 +152,7 @@ impl Tally {
     }
 
     pub fn record(&self, since: Instant, now: Instant) {
-        self.note_answer(now);
+        self.note_response(now);
         let took = now.saturating_duration_since(since).as_micros();
         let took = u64::try_from(took).unwrap_or(u64::MAX);
         self.latencies.borrow_mut().saturating_record(took.max(1));

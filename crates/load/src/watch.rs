@@ -19,21 +19,21 @@ use crate::keys::KEY_PREFIX;
 use crate::load::Load;
 use crate::outcome::Outcome;
 use crate::tally::{Tally, bump};
-use crate::target::etcd::{EtcdTarget, Watcher, told_value};
+use crate::target::etcd::{EtcdTarget, Watcher, event_value};
 use crate::target::{Route, Target, spawn_each};
 use crate::window::measure;
 
-/// The time for the last events after the last write.
-const PATIENCE: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(5);
+/// How long to wait for the remaining events after the last write.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Like [`crate::run()`], but the operations are the events that reached a watcher.
 pub async fn run(target: &EtcdTarget, load: &Load, servers: &[u32], title: &str) -> Result<Outcome> {
     let shared = RunningLoad::new(load, Rc::default())?;
-    let heard = Rc::new(Heard { tally: Tally::new(load.extent)?, events: Cell::default() });
+    let received = Rc::new(ReceivedEvents { tally: Tally::new(load.extent)?, events: Cell::default() });
     let tasks = LocalSet::new();
     for watcher in target.watch(KEY_PREFIX, Route::Spread, load.watchers).await? {
-        tasks.spawn_local(listen(watcher, shared.clone(), heard.clone()));
+        tasks.spawn_local(listen(watcher, shared.clone(), received.clone()));
     }
     let groups = target.sessions(load.route(), load.clients).await?;
     let writer = |session, number| Ok(Client::new(session, shared.clone(), number)?.run());
@@ -41,38 +41,38 @@ pub async fn run(target: &EtcdTarget, load: &Load, servers: &[u32], title: &str)
     let measuring = async {
         let measured = measure(load, servers, title, &shared.tally).await?;
         for writer in writers {
-            let ended = timeout(PATIENCE, writer).await.context("a writer got no answer")?;
+            let ended = timeout(DRAIN_TIMEOUT, writer).await.context("a writer got no answer")?;
             ended.context("a writer panicked")?;
         }
-        all_told(&shared, &heard).await?;
+        wait_for_all_events(&shared, &received).await?;
         anyhow::Ok(measured)
     };
     let measured = tasks.run_until(measuring).await?;
-    heard.tally.take_failures(&shared.tally);
-    Ok(Outcome::new(load, &heard.tally, &measured))
+    received.tally.take_failures(&shared.tally);
+    Ok(Outcome::new(load, &received.tally, &measured))
 }
 
 /// The events that watchers received. The writers have a separate tally, which ends the window.
-struct Heard {
+struct ReceivedEvents {
     tally: Rc<Tally>,
     /// The number of events in the whole run, including the warm-up.
     events: Cell<u64>,
 }
 
-async fn listen(mut watcher: Watcher, shared: Rc<RunningLoad>, heard: Rc<Heard>) {
+async fn listen(mut watcher: Watcher, shared: Rc<RunningLoad>, received: Rc<ReceivedEvents>) {
     loop {
         let events = match watcher.events().await {
             Ok(events) => events,
-            Err(error) => return heard.tally.fail(&error),
+            Err(error) => return received.tally.fail(&error),
         };
-        bump(&heard.events, events.len() as u64);
+        bump(&received.events, events.len() as u64);
         if !shared.tally.is_open() {
             continue;
         }
-        bump(&heard.tally.operations, events.len() as u64);
+        bump(&received.tally.operations, events.len() as u64);
         match events.into_iter().next().map(|event| sent_at(event, shared.start)) {
-            Some(Ok(sent)) => heard.tally.record(sent, Instant::now()),
-            Some(Err(error)) => heard.tally.fail(&error),
+            Some(Ok(sent)) => received.tally.record(sent, Instant::now()),
+            Some(Err(error)) => received.tally.fail(&error),
             None => (),
         }
     }
@@ -80,14 +80,14 @@ async fn listen(mut watcher: Watcher, shared: Rc<RunningLoad>, heard: Rc<Heard>)
 
 /// Waits until all watchers have received all writes. After a write with an unknown outcome, it does not
 /// wait, because that write may cause no event.
-async fn all_told(shared: &RunningLoad, heard: &Heard) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    let expected = shared.announced.get() * shared.load.watchers as u64;
+async fn wait_for_all_events(shared: &RunningLoad, received: &ReceivedEvents) -> Result<()> {
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    let expected = shared.expected_events.get() * shared.load.watchers as u64;
     let sure = || shared.tally.errors.get() == 0;
-    while sure() && heard.events.get() < expected && Instant::now() < deadline {
-        sleep(POLL).await;
+    while sure() && received.events.get() < expected && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
     }
-    let events = heard.events.get();
+    let events = received.events.get();
     ensure!(!sure() || events >= expected, "{events} events came of {expected}");
     Ok(())
 }
@@ -101,7 +101,7 @@ pub(crate) fn stamped(value: &Bytes, start: Instant) -> Bytes {
 }
 
 fn sent_at(event: Bytes, start: Instant) -> Result<Instant> {
-    let mut value = told_value(event)?;
+    let mut value = event_value(event)?;
     ensure!(value.len() >= size_of::<u64>(), "an event of somebody else's write");
     Ok(start + Duration::from_nanos(value.get_u64()))
 }

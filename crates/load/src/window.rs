@@ -12,12 +12,12 @@ use crate::probe::process::{CpuTime, resident_bytes};
 use crate::tally::Tally;
 
 /// The time between two updates of the progress bar.
-const PROGRESS_STEP: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The duration and the cost of a window.
 pub struct Measured {
     pub took: Duration,
-    /// The processor time of this process.
+    /// The CPU time of this process.
     pub own_cpu: Duration,
     /// `None` if the processes of the servers are unknown.
     pub servers: Option<Servers>,
@@ -34,13 +34,13 @@ pub struct Servers {
 /// processes whose time and memory count.
 pub async fn measure(load: &Load, servers: &[u32], title: &str, tally: &Tally) -> Result<Measured> {
     let bar = bar(load, title);
-    rest(load.warmup, &bar).await;
+    sleep_with_progress(load.warmup, &bar).await;
     let (own_before, before) = (CpuTime::own()?, CpuTime::of(servers)?);
     let resident_before = resident(servers)?;
     let began = Instant::now();
     tally.open_window();
     match load.extent {
-        Extent::Time(window) => rest(window, &bar).await,
+        Extent::Time(window) => sleep_with_progress(window, &bar).await,
         Extent::Requests(count) => all_ended(count, tally, &bar).await,
     }
     tally.close_window();
@@ -71,10 +71,10 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn rest(whole: Duration, bar: &ProgressBar) {
-    let until = Instant::now() + whole;
+async fn sleep_with_progress(duration: Duration, bar: &ProgressBar) {
+    let until = Instant::now() + duration;
     while Instant::now() < until {
-        let step = PROGRESS_STEP.min(until - Instant::now());
+        let step = PROGRESS_INTERVAL.min(until - Instant::now());
         sleep(step).await;
         bar.inc(millis(step));
     }
@@ -84,7 +84,7 @@ async fn all_ended(count: u64, tally: &Tally, bar: &ProgressBar) {
     let warmed_up = bar.position();
     let progress = async {
         loop {
-            sleep(PROGRESS_STEP).await;
+            sleep(PROGRESS_INTERVAL).await;
             bar.set_position(warmed_up + count - tally.outstanding().unwrap_or(0));
         }
     };

@@ -10,12 +10,12 @@ use super::*;
 use crate::load::{Extent, Pace, Workload};
 use crate::target::{Freshness, Group, Swap};
 
-/// A target that answers after a fixed time.
+/// A target that responds after a fixed time.
 #[derive(Clone)]
-struct Toy {
+struct FakeTarget {
     takes: Duration,
     /// The interval of failures: with 3, every third request of a client fails. 0 means no failures.
-    errs_every: u64,
+    fails_every: u64,
     /// No request is answered between these two times after the start.
     stall: Option<(Duration, Duration)>,
     began: Instant,
@@ -23,19 +23,19 @@ struct Toy {
     rows: Rc<RefCell<(BTreeMap<String, u64>, u64)>>,
 }
 
-impl Toy {
+impl FakeTarget {
     fn new(takes: Duration) -> Self {
-        Self { takes, errs_every: 0, stall: None, began: Instant::now(), rows: Rc::default() }
+        Self { takes, fails_every: 0, stall: None, began: Instant::now(), rows: Rc::default() }
     }
 }
 
-struct ToySession {
-    toy: Toy,
+struct FakeSession {
+    fake: FakeTarget,
     requests: u64,
 }
 
-impl Target for Toy {
-    type Session = ToySession;
+impl Target for FakeTarget {
+    type Session = FakeSession;
 
     fn nodes(&self) -> usize {
         1
@@ -45,46 +45,46 @@ impl Target for Toy {
         Ok(0)
     }
 
-    async fn session(&self, _: Route) -> Result<ToySession> {
-        Ok(ToySession { toy: self.clone(), requests: 0 })
+    async fn session(&self, _: Route) -> Result<FakeSession> {
+        Ok(FakeSession { fake: self.clone(), requests: 0 })
     }
 
-    async fn sessions(&self, _: Route, clients: usize) -> Result<Vec<Group<ToySession>>> {
-        let session = |_| ToySession { toy: self.clone(), requests: 0 };
+    async fn sessions(&self, _: Route, clients: usize) -> Result<Vec<Group<FakeSession>>> {
+        let session = |_| FakeSession { fake: self.clone(), requests: 0 };
         let sessions = (0..clients).map(session).collect();
         Ok(vec![Group { tasks: LocalSet::new(), sessions }])
     }
 }
 
-impl ToySession {
+impl FakeSession {
     async fn respond(&mut self) -> Result<()> {
-        if let Some((from, to)) = self.toy.stall {
-            let since = self.toy.began.elapsed();
+        if let Some((from, to)) = self.fake.stall {
+            let since = self.fake.began.elapsed();
             if (from..to).contains(&since) {
-                sleep_until(self.toy.began + to).await;
+                sleep_until(self.fake.began + to).await;
             }
         }
-        sleep(self.toy.takes).await;
+        sleep(self.fake.takes).await;
         self.requests += 1;
-        if self.toy.errs_every != 0 && self.requests.is_multiple_of(self.toy.errs_every) {
+        if self.fake.fails_every != 0 && self.requests.is_multiple_of(self.fake.fails_every) {
             bail!("as told");
         }
         Ok(())
     }
 
     fn write(&self, key: &str) -> u64 {
-        let (rows, revision) = &mut *self.toy.rows.borrow_mut();
+        let (rows, revision) = &mut *self.fake.rows.borrow_mut();
         *revision += 1;
         rows.insert(key.to_owned(), *revision);
         *revision
     }
 
     fn revision(&self, key: &str) -> u64 {
-        self.toy.rows.borrow().0.get(key).copied().unwrap_or(0)
+        self.fake.rows.borrow().0.get(key).copied().unwrap_or(0)
     }
 }
 
-impl Session for ToySession {
+impl Session for FakeSession {
     async fn put(&mut self, key: &str, value: &Bytes) -> Result<()> {
         assert_eq!(value.len(), 256);
         self.write(key);
@@ -112,7 +112,7 @@ impl Session for ToySession {
     async fn range(&mut self, start: &str, end: &str, limit: u32, _: Freshness) -> Result<usize> {
         self.respond().await?;
         let asked = start.to_owned()..end.to_owned();
-        Ok(self.toy.rows.borrow().0.range(asked).take(limit as usize).count())
+        Ok(self.fake.rows.borrow().0.range(asked).take(limit as usize).count())
     }
 
     async fn keep_alive(&mut self) -> Result<()> {
@@ -132,9 +132,9 @@ fn load(workload: Workload, clients: usize) -> Load {
 
 #[tokio::test(start_paused = true)]
 async fn a_closed_loop_does_clients_times_window_over_latency() {
-    let toy = Toy::new(SHORT);
+    let fake = FakeTarget::new(SHORT);
     for clients in [1, 7] {
-        let outcome = run(&toy, &load(Workload::Put, clients), &[], "").await.expect("runs");
+        let outcome = run(&fake, &load(Workload::Put, clients), &[], "").await.expect("runs");
         let expected = clients as u64 * 1000;
         assert!(outcome.operations.abs_diff(expected) <= 2 * clients as u64, "{outcome:?}");
         assert!((10_000..11_500).contains(&outcome.p50_us), "{outcome:?}");
@@ -143,14 +143,14 @@ async fn a_closed_loop_does_clients_times_window_over_latency() {
     }
 }
 
-/// A target that gives no answers for a second and a half in the middle of the window.
-fn stalling() -> Toy {
+/// A target that stalls for a second and a half in the middle of the window.
+fn stalling() -> FakeTarget {
     let ms = Duration::from_millis;
-    Toy { stall: Some((ms(4000), ms(5500))), ..Toy::new(SHORT) }
+    FakeTarget { stall: Some((ms(4000), ms(5500))), ..FakeTarget::new(SHORT) }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_loop_sees_what_a_stall_does_to_all_who_come_meanwhile() {
+async fn an_open_loop_measures_the_delay_of_requests_due_during_a_stall() {
     let load = Load { pace: Pace::Open(100.0), ..load(Workload::Put, 4) };
     let outcome = run(&stalling(), &load, &[], "").await.expect("runs");
     // 15 % of all requests arrive during the stall, and wait 0.75 s on average.
@@ -167,23 +167,23 @@ async fn a_closed_loop_hardly_sees_the_same_stall() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_longest_gap_is_the_stall_of_all() {
+async fn the_longest_gap_equals_the_stall() {
     let stalled = run(&stalling(), &load(Workload::Put, 4), &[], "").await.expect("runs");
     assert!((1_500_000..1_520_000).contains(&stalled.longest_gap_us), "{stalled:?}");
-    let calm = run(&Toy::new(SHORT), &load(Workload::Put, 4), &[], "").await.expect("runs");
+    let calm = run(&FakeTarget::new(SHORT), &load(Workload::Put, 4), &[], "").await.expect("runs");
     assert!((9_000..13_000).contains(&calm.longest_gap_us), "{calm:?}");
 }
 
 /// Sends three requests to a node that hangs for five seconds from the start of the window.
 async fn to_a_frozen_node(timeout: Duration) -> Outcome {
     let stall = (Duration::from_secs(1), Duration::from_secs(6));
-    let toy = Toy { stall: Some(stall), ..Toy::new(SHORT) };
+    let fake = FakeTarget { stall: Some(stall), ..FakeTarget::new(SHORT) };
     let load = Load { extent: Extent::Requests(3), timeout, ..load(Workload::Put, 3) };
-    run(&toy, &load, &[], "").await.expect("ends")
+    run(&fake, &load, &[], "").await.expect("ends")
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_answered_in_time_is_an_error_and_ends_a_count_as_well() {
+async fn a_timed_out_request_is_an_error_and_counts_toward_the_request_limit() {
     let outcome = to_a_frozen_node(Duration::from_secs(2)).await;
     assert_eq!((outcome.operations, outcome.errors), (0, 3), "{outcome:?}");
     let why = outcome.first_error.as_deref().unwrap_or_default();
@@ -192,7 +192,7 @@ async fn what_is_not_answered_in_time_is_an_error_and_ends_a_count_as_well() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_more_patience_the_same_requests_are_answered() {
+async fn with_a_longer_timeout_the_same_requests_succeed() {
     let outcome = to_a_frozen_node(Duration::from_secs(10)).await;
     assert_eq!((outcome.operations, outcome.errors), (3, 0), "{outcome:?}");
 }
@@ -200,7 +200,7 @@ async fn with_more_patience_the_same_requests_are_answered() {
 #[tokio::test(start_paused = true)]
 async fn an_open_loop_keeps_its_rate() {
     let load = Load { pace: Pace::Open(250.0), ..load(Workload::Get, 8) };
-    let outcome = run(&Toy::new(SHORT), &load, &[], "").await.expect("runs");
+    let outcome = run(&FakeTarget::new(SHORT), &load, &[], "").await.expect("runs");
     assert!(outcome.operations.abs_diff(2500) <= 16, "{outcome:?}");
     assert_eq!(outcome.intended_per_second, Some(250.0));
 }
@@ -208,15 +208,15 @@ async fn an_open_loop_keeps_its_rate() {
 #[tokio::test(start_paused = true)]
 async fn a_count_ends_the_window() {
     let load = Load { extent: Extent::Requests(500), ..load(Workload::Put, 3) };
-    let outcome = run(&Toy::new(SHORT), &load, &[], "").await.expect("runs");
+    let outcome = run(&FakeTarget::new(SHORT), &load, &[], "").await.expect("runs");
     assert_eq!((outcome.operations, outcome.unanswered), (500, 0));
     assert!((1.6..1.8).contains(&outcome.seconds), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn errors_and_missing_keys_are_counted_apart() {
-    let toy = Toy { errs_every: 5, ..Toy::new(SHORT) };
-    let outcome = run(&toy, &load(Workload::Get, 1), &[], "").await.expect("runs");
+    let fake = FakeTarget { fails_every: 5, ..FakeTarget::new(SHORT) };
+    let outcome = run(&fake, &load(Workload::Get, 1), &[], "").await.expect("runs");
     assert_eq!(outcome.missing, outcome.operations);
     assert!(outcome.errors.abs_diff(outcome.operations / 4) <= 1, "{outcome:?}");
     assert_eq!(outcome.first_error.as_deref(), Some("as told"));
@@ -224,31 +224,31 @@ async fn errors_and_missing_keys_are_counted_apart() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_races_are_counted_apart() {
-    let alone = run(&Toy::new(SHORT), &load(Workload::Txn, 1), &[], "").await.expect("runs");
+    let alone = run(&FakeTarget::new(SHORT), &load(Workload::Txn, 1), &[], "").await.expect("runs");
     assert_eq!((alone.lost_races, alone.errors), (0, 0));
     let one_key = Load { keys: 1, ..load(Workload::Txn, 4) };
-    let crowd = run(&Toy::new(SHORT), &one_key, &[], "").await.expect("runs");
+    let crowd = run(&FakeTarget::new(SHORT), &one_key, &[], "").await.expect("runs");
     // All clients write the same key at once, so one in four succeeds.
     assert!(crowd.lost_races >= 2 * crowd.operations && crowd.operations > 0, "{crowd:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_that_were_there_before_cost_no_race() {
-    let toy = Toy::new(SHORT);
-    fill(&toy, 1000, 256, 8).await.expect("fills");
-    let outcome = run(&toy, &load(Workload::Txn, 1), &[], "").await.expect("runs");
+async fn existing_keys_cause_no_lost_races() {
+    let fake = FakeTarget::new(SHORT);
+    fill(&fake, 1000, 256, 8).await.expect("fills");
+    let outcome = run(&fake, &load(Workload::Txn, 1), &[], "").await.expect("runs");
     assert!(outcome.operations > 0 && outcome.lost_races == 0, "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fill_writes_every_key() {
-    let toy = Toy::new(Duration::from_millis(1));
-    fill(&toy, 500, 256, 8).await.expect("fills");
-    let counts = |toy: &Toy| (toy.rows.borrow().0.len(), toy.rows.borrow().1);
-    assert_eq!(counts(&toy), (500, 500));
-    let errs_every = |errs_every| Toy { errs_every, ..Toy::new(Duration::ZERO) };
-    let errs_now_and_then = errs_every(3);
-    fill(&errs_now_and_then, 500, 256, 8).await.expect("fills all the same");
-    assert_eq!(errs_now_and_then.rows.borrow().0.len(), 500);
-    fill(&errs_every(1), 500, 256, 8).await.expect_err("nothing is ever written");
+    let fake = FakeTarget::new(Duration::from_millis(1));
+    fill(&fake, 500, 256, 8).await.expect("fills");
+    let counts = |fake: &FakeTarget| (fake.rows.borrow().0.len(), fake.rows.borrow().1);
+    assert_eq!(counts(&fake), (500, 500));
+    let fails_every = |fails_every| FakeTarget { fails_every, ..FakeTarget::new(Duration::ZERO) };
+    let flaky = fails_every(3);
+    fill(&flaky, 500, 256, 8).await.expect("fills all the same");
+    assert_eq!(flaky.rows.borrow().0.len(), 500);
+    fill(&fails_every(1), 500, 256, 8).await.expect_err("nothing is ever written");
 }

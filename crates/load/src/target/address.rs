@@ -93,7 +93,7 @@ impl Address {
     }
 
     /// Adds the token to a request's headers.
-    pub(super) fn log_in(&self, headers: &mut HeaderMap) {
+    pub(super) fn add_token(&self, headers: &mut HeaderMap) {
         if let Some(token) = &self.token {
             headers.insert(TOKEN, token.clone());
         }

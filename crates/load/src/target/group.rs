@@ -1,11 +1,11 @@
 //! Groups of clients that share a connection, and the task that drives it.
 //!
-//! On one thread, tasks run in the order in which they were woken. First all connections would read
-//! everything that has arrived, then all clients would take their answers and send new requests, and then all
-//! connections would write. So servers would wait for each other's clients, and then receive all requests at
-//! once. Instead, each connection has a separate queue for itself and its clients: the answers that it has
-//! read lead to new requests, which are written before another connection runs. On two cores, three nodes
-//! serve a sixth more local reads this way, and etcd serves a twentieth more.
+//! On one thread, tasks run in the order in which they were woken. First all connections would read everything that has
+//! arrived, then all clients would take their responses and send new requests, and then all connections would write. So
+//! servers would wait for each other's clients, and then receive all requests at once. Instead, each connection has a
+//! separate queue for itself and its clients: the responses that it has read lead to new requests, which are written
+//! before another connection runs. On two cores, three nodes serve a sixth more local reads this way, and etcd serves a
+//! twentieth more.
 
 use anyhow::Result;
 use tokio::task::{JoinHandle, LocalSet};

@@ -1,9 +1,8 @@
 //! The targets of a load: one trait, with two protocols.
 //!
-//! A [`Target`] knows the addresses of a cluster, and creates one [`Session`] for each client. A session
-//! sends one request at a time and waits for the answer. The caller chooses how many sessions share a
-//! connection. Both implementations do only what their protocol requires, so that the measurement shows the
-//! server.
+//! A [`Target`] knows the addresses of a cluster, and creates one [`Session`] for each client. A session sends one
+//! request at a time and waits for the response. The caller chooses how many sessions share a connection. Both
+//! implementations do only what their protocol requires, so that the measurement shows the server.
 
 mod address;
 pub mod etcd;
@@ -23,7 +22,7 @@ pub use group::{Driver, Group, spawn_each};
 /// The destination of a session's requests.
 #[derive(Clone, Copy, Debug)]
 pub enum Route {
-    /// The node that leads.
+    /// The leader.
     Leader,
     /// All nodes in turn, one for each client.
     Spread,
@@ -31,7 +30,7 @@ pub enum Route {
     Node(usize),
 }
 
-/// How new the result of a read must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// The data that the node has applied.
@@ -88,20 +87,20 @@ pub trait Session {
     /// Renews the session's own lease.
     async fn keep_alive(&mut self) -> Result<()>;
 
-    /// Stops waiting for the answer to the last request, because its node may hang.
+    /// Abandons the last request, because its node may hang.
     fn give_up(&mut self);
 
     /// Prepares the session after an error, so that the next request is likely to succeed.
     async fn recover(&mut self);
 }
 
-/// The time in which a node must say whether it leads. A node that hangs is skipped.
-const LEADS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for asking a node whether it is the leader. A node that hangs is skipped.
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a node reports in time that it leads. A node that is down or hangs does not count as the leader,
 /// because the others will name one.
-async fn says_yes(asking: impl Future<Output = Result<bool>>) -> bool {
-    matches!(timeout(LEADS_TIMEOUT, asking).await, Ok(Ok(true)))
+async fn confirms_leadership(request_future: impl Future<Output = Result<bool>>) -> bool {
+    matches!(timeout(LEADER_CHECK_TIMEOUT, request_future).await, Ok(Ok(true)))
 }
 
 /// Chooses the node for a route. Asks for the leader only if the route needs it.

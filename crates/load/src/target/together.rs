@@ -1,4 +1,4 @@
-//! A connection that sends small messages together.
+//! A connection that coalesces small writes.
 
 use std::io;
 use std::pin::Pin;
@@ -11,9 +11,9 @@ use super::address::Stream;
 /// Reports that it cannot write from several buffers at once. Otherwise h2 would write every part of more
 /// than 255 bytes separately. Now h2 copies parts of up to 1,023 bytes into its buffer, and one write sends
 /// the requests of many clients.
-pub struct Together(pub Stream);
+pub struct Coalescing(pub Stream);
 
-impl AsyncRead for Together {
+impl AsyncRead for Coalescing {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -23,7 +23,7 @@ impl AsyncRead for Together {
     }
 }
 
-impl AsyncWrite for Together {
+impl AsyncWrite for Coalescing {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }

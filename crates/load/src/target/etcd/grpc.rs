@@ -1,9 +1,9 @@
 //! gRPC over one HTTP/2 connection, with as few steps as possible.
 //!
-//! A message is framed and passed to the connection. One task drives the connection for all its users, and
-//! the bytes of a reply return to the caller. There is no queue, no retry and no load balancing, because the
-//! generator shares its cores with the servers that it measures. Through tonic's channel, the same requests
-//! took 1.7 to 1.9 times the processor time (64 clients on 3 connections, and on one connection each).
+//! A message is framed and passed to the connection. One task drives the connection for all its users, and the bytes of
+//! a reply return to the caller. There is no queue, no retry and no load balancing, because the generator shares its
+//! cores with the servers that it measures. Through tonic's channel, the same requests took 1.7 to 1.9 times the CPU
+//! time (64 clients on 3 connections, and on one connection each).
 
 use std::future::poll_fn;
 
@@ -16,16 +16,16 @@ use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use prost::Message;
 
-use crate::target::together::Together;
+use crate::target::together::Coalescing;
 use crate::target::{Address, Driver};
 
 /// The receive window of a connection. It has room for ranges of 1,000 values by many clients, so that no
 /// request waits for it.
 const WINDOW_BYTES: u32 = 16 << 20;
 /// The size of a message's flag (compressed or not) and length.
-const HEAD_BYTES: usize = 5;
+const FRAME_HEADER_BYTES: usize = 5;
 
-/// One user's part of a connection. The connection ends with its last user.
+/// A handle to a shared connection. The connection closes when its last handle is dropped.
 #[derive(Clone)]
 pub struct Channel {
     sender: SendRequest<Bytes>,
@@ -40,7 +40,7 @@ impl Channel {
         let (sender, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            .handshake(Together(stream))
+            .handshake(Coalescing(stream))
             .await
             .with_context(|| format!("speaking HTTP/2 with {}", address.authority))?;
         // The users of the connection also receive its errors.
@@ -49,7 +49,7 @@ impl Channel {
     }
 
     /// Whether requests can still be sent.
-    pub async fn lives(&mut self) -> bool {
+    pub async fn is_alive(&mut self) -> bool {
         poll_fn(|context| self.sender.poll_ready(context)).await.is_ok()
     }
 
@@ -112,13 +112,13 @@ fn head(address: &Address) -> Result<Request<()>> {
         .context("a whole URL")?;
     request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-    address.log_in(request.headers_mut());
+    address.add_token(request.headers_mut());
     Ok(request)
 }
 
 fn frame<M: Message>(message: &M) -> Result<Bytes> {
     let bytes = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(HEAD_BYTES + bytes);
+    let mut frame = BytesMut::with_capacity(FRAME_HEADER_BYTES + bytes);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(bytes).context("a message of 4 GiB")?);
     message.encode(&mut frame)?;
@@ -138,9 +138,9 @@ impl Requests {
 pub struct Replies {
     body: RecvStream,
     /// The bytes that arrived last. Most messages arrive whole, and are used without a copy.
-    fresh: Bytes,
+    last_chunk: Bytes,
     /// Earlier bytes, which are not a whole message yet.
-    came: BytesMut,
+    buffered: BytesMut,
 }
 
 impl Replies {
@@ -149,26 +149,26 @@ impl Replies {
         ensure!(head.status == StatusCode::OK, "HTTP status {}", head.status);
         // A call that failed immediately has its status in the headers.
         check(&head.headers)?;
-        Ok(Self { body, fresh: Bytes::new(), came: BytesMut::new() })
+        Ok(Self { body, last_chunk: Bytes::new(), buffered: BytesMut::new() })
     }
 
     /// Returns the next message, or `None` if the call has ended successfully.
     pub async fn next<R: Message + Default>(&mut self) -> Result<Option<R>> {
         loop {
-            if self.came.is_empty()
-                && let Some(message) = whole(&mut self.fresh)?
+            if self.buffered.is_empty()
+                && let Some(message) = take_message(&mut self.last_chunk)?
             {
                 return Ok(Some(R::decode(message)?));
             }
-            self.came.extend_from_slice(&std::mem::take(&mut self.fresh));
-            if let Some(message) = whole(&mut self.came)? {
+            self.buffered.extend_from_slice(&std::mem::take(&mut self.last_chunk));
+            if let Some(message) = take_message(&mut self.buffered)? {
                 return Ok(Some(R::decode(message)?));
             }
             let Some(bytes) = self.body.data().await else { break };
-            self.fresh = bytes?;
-            self.body.flow_control().release_capacity(self.fresh.len())?;
+            self.last_chunk = bytes?;
+            self.body.flow_control().release_capacity(self.last_chunk.len())?;
         }
-        ensure!(self.came.is_empty(), "the reply ends inside a message");
+        ensure!(self.buffered.is_empty(), "the reply ends inside a message");
         self.end().await?;
         Ok(None)
     }
@@ -192,15 +192,15 @@ impl Replies {
 }
 
 /// Takes the first message if it has arrived completely.
-fn whole(came: &mut impl Buf) -> Result<Option<Bytes>> {
-    let Some(mut head) = came.chunk().get(..HEAD_BYTES) else { return Ok(None) };
+fn take_message(buffered: &mut impl Buf) -> Result<Option<Bytes>> {
+    let Some(mut head) = buffered.chunk().get(..FRAME_HEADER_BYTES) else { return Ok(None) };
     ensure!(head.get_u8() == 0, "a compressed message, which nobody asked for");
     let bytes = head.get_u32() as usize;
-    if came.remaining() < HEAD_BYTES + bytes {
+    if buffered.remaining() < FRAME_HEADER_BYTES + bytes {
         return Ok(None);
     }
-    came.advance(HEAD_BYTES);
-    Ok(Some(came.copy_to_bytes(bytes)))
+    buffered.advance(FRAME_HEADER_BYTES);
+    Ok(Some(buffered.copy_to_bytes(bytes)))
 }
 
 fn check(headers: &HeaderMap) -> Result<()> {
@@ -226,21 +226,21 @@ mod tests {
         let message = RangeResponse { kvs: vec![row; 3], count: 3, ..RangeResponse::default() };
         let framed = frame(&message).expect("small");
         let two = [&framed[..], &framed[..]].concat();
-        let (mut came, mut found) = (BytesMut::new(), 0);
+        let (mut buffered, mut found) = (BytesMut::new(), 0);
         for byte in two {
-            came.put_u8(byte);
-            if let Some(bytes) = whole(&mut came).expect("well framed") {
+            buffered.put_u8(byte);
+            if let Some(bytes) = take_message(&mut buffered).expect("well framed") {
                 assert_eq!(RangeResponse::decode(bytes).expect("the same"), message);
                 found += 1;
             }
         }
-        assert_eq!((found, came.len()), (2, 0));
+        assert_eq!((found, buffered.len()), (2, 0));
     }
 
     #[test]
-    fn an_empty_message_is_one() {
-        let mut came = BytesMut::from(&frame(&KeyValue::default()).expect("small")[..]);
-        assert_eq!(whole(&mut came).expect("well framed"), Some(Bytes::new()));
+    fn an_empty_message_is_decoded() {
+        let mut buffered = BytesMut::from(&frame(&KeyValue::default()).expect("small")[..]);
+        assert_eq!(take_message(&mut buffered).expect("well framed"), Some(Bytes::new()));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 use super::group::spread;
-use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, node_for, says_yes};
+use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, node_for, confirms_leadership};
 use grpc::{Channel, Replies, Requests};
 
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -31,7 +31,7 @@ pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
-/// The time in which a node must answer, because it may hang.
+/// The timeout of a status request, because a node may hang.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than any pause between two renewals. A lease that is left behind expires by itself.
 const LEASE_SECONDS: i64 = 60;
@@ -76,7 +76,7 @@ impl EtcdTarget {
         Link::open(self.nodes.clone(), node, driver).await
     }
 
-    async fn leads(&self, node: &Address) -> Result<bool> {
+    async fn is_leader(&self, node: &Address) -> Result<bool> {
         let status = status(node).await?;
         let own = status.header.map(|header| header.member_id);
         Ok(status.leader != 0 && own == Some(status.leader))
@@ -89,7 +89,7 @@ impl EtcdTarget {
         Ok(header.revision.try_into()?)
     }
 
-    /// The newest term that any node reports. A node that does not answer in time is skipped.
+    /// The newest term that any node reports. A node that does not respond in time is skipped.
     pub async fn term(&self) -> Result<u64> {
         let mut newest = None;
         for node in self.nodes.iter() {
@@ -123,7 +123,7 @@ impl Target for EtcdTarget {
 
     async fn leader(&self) -> Result<usize> {
         for (node, address) in self.nodes.iter().enumerate() {
-            if says_yes(self.leads(address)).await {
+            if confirms_leadership(self.is_leader(address)).await {
                 return Ok(node);
             }
         }
@@ -160,11 +160,11 @@ async fn status(node: &Address) -> Result<StatusResponse> {
 struct Link {
     nodes: Rc<[Address]>,
     driver: Driver,
-    now: Mutex<Now>,
+    current: Mutex<Connection>,
 }
 
 /// The current connection of a link.
-struct Now {
+struct Connection {
     node: usize,
     /// Incremented with each new connection of the link.
     number: usize,
@@ -174,22 +174,22 @@ struct Now {
 impl Link {
     async fn open(nodes: Rc<[Address]>, node: usize, driver: Driver) -> Result<Rc<Self>> {
         let channel = Channel::open(nodes.get(node).context("no such node")?, driver).await?;
-        Ok(Rc::new(Self { nodes, driver, now: Mutex::new(Now { node, number: 0, channel }) }))
+        Ok(Rc::new(Self { nodes, driver, current: Mutex::new(Connection { node, number: 0, channel }) }))
     }
 
-    /// Returns a channel that works. After a lost connection, tries the next node, because any node forwards
-    /// writes to the leader. `hung` is the number of a connection on which a request got no answer.
+    /// Returns a channel that works. After a lost connection, tries the next node, because any node forwards writes to
+    /// the leader. `hung` is the number of a connection on which a request timed out.
     async fn channel(&self, hung: Option<usize>) -> (usize, Channel) {
-        let mut now = self.now.lock().await;
-        if hung == Some(now.number) || !now.channel.lives().await {
-            now.node = (now.node + 1) % self.nodes.len();
+        let mut current = self.current.lock().await;
+        if hung == Some(current.number) || !current.channel.is_alive().await {
+            current.node = (current.node + 1) % self.nodes.len();
             // If this fails, the next request also fails, and tries again here.
-            if let Ok(channel) = Channel::open(&self.nodes[now.node], self.driver).await {
-                now.number += 1;
-                now.channel = channel;
+            if let Ok(channel) = Channel::open(&self.nodes[current.node], self.driver).await {
+                current.number += 1;
+                current.channel = channel;
             }
         }
-        (now.number, now.channel.clone())
+        (current.number, current.channel.clone())
     }
 }
 
@@ -198,7 +198,7 @@ pub struct EtcdSession {
     /// The number of the link's connection that this session uses.
     number: usize,
     channel: Channel,
-    /// The connection gave no answer, so the other sessions on it should not wait for one.
+    /// A request on the connection timed out, so the other sessions should stop using it.
     hung: bool,
     /// Granted with the first renewal.
     lease: Option<Lease>,
@@ -351,7 +351,7 @@ pub struct Watcher {
 impl Watcher {
     async fn open(mut channel: Channel, prefix: &str) -> Result<Self> {
         let key = Bytes::copy_from_slice(prefix.as_bytes());
-        let create = WatchCreateRequest { key, range_end: after(prefix)?, ..WatchCreateRequest::default() };
+        let create = WatchCreateRequest { key, range_end: prefix_end(prefix)?, ..WatchCreateRequest::default() };
         let create = watch_request::RequestUnion::CreateRequest(create);
         let request = WatchRequest { request_union: Some(create) };
         let (requests, mut replies) = channel.stream(WATCH, &request).await?;
@@ -369,12 +369,12 @@ impl Watcher {
 }
 
 /// The value in an event.
-pub fn told_value(event: Bytes) -> Result<Bytes> {
+pub fn event_value(event: Bytes) -> Result<Bytes> {
     Ok(Event::decode(event)?.kv.unwrap_or_default().value)
 }
 
 /// The first key after all keys that begin with `prefix`.
-fn after(prefix: &str) -> Result<Bytes> {
+fn prefix_end(prefix: &str) -> Result<Bytes> {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().context("a prefix of nothing")? += 1;
     Ok(end.into())

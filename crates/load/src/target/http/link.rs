@@ -19,7 +19,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use crate::target::address::Stream;
-use crate::target::together::Together;
+use crate::target::together::Coalescing;
 use crate::target::{Address, Driver};
 
 /// The window of a shared connection in each direction. It is enough for 256 clients with small values, so
@@ -33,7 +33,7 @@ impl Address {
         *request.method_mut() = method;
         *request.uri_mut() = Uri::from(PathAndQuery::try_from(path).context("a path")?);
         request.headers_mut().insert(HOST, self.header.clone());
-        self.log_in(request.headers_mut());
+        self.add_token(request.headers_mut());
         Ok(request)
     }
 
@@ -60,7 +60,7 @@ impl Link {
         let Self { sender, connection } = self;
         let reply = async {
             sender.ready().await?;
-            whole(sender.send_request(request).await?).await
+            collect_body(sender.send_request(request).await?).await
         };
         let mut reply = pin!(reply);
         let mut connection = pin!(connection);
@@ -80,7 +80,7 @@ impl Link {
     }
 }
 
-/// One client's part of a shared connection.
+/// One client's handle to a shared connection.
 #[derive(Clone)]
 pub struct SharedLink(http2::SendRequest<Full<Bytes>>);
 
@@ -90,7 +90,7 @@ impl SharedLink {
         let handshake = http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
-            .handshake(TokioIo::new(Together(address.connect(b"h2").await?)));
+            .handshake(TokioIo::new(Coalescing(address.connect(b"h2").await?)));
         let (sender, connection) = handshake.await?;
         // The connection ends with its last client. The clients also receive its errors.
         Driver::Group.drive(connection);
@@ -109,11 +109,11 @@ impl SharedLink {
         parts.authority = Some(address.authority.clone());
         *request.uri_mut() = Uri::from_parts(parts).context("a whole URL")?;
         self.0.ready().await?;
-        Ok(whole(self.0.send_request(request).await?).await?)
+        Ok(collect_body(self.0.send_request(request).await?).await?)
     }
 }
 
-async fn whole(reply: Response<Incoming>) -> hyper::Result<Response<Bytes>> {
+async fn collect_body(reply: Response<Incoming>) -> hyper::Result<Response<Bytes>> {
     let (head, body) = reply.into_parts();
     Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
 }

@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::task::LocalSet;
 
 use super::group::spread;
-use super::{Address, Freshness, Group, Route, Session, Swap, Target, node_for, says_yes};
+use super::{Address, Freshness, Group, Route, Session, Swap, Target, node_for, confirms_leadership};
 pub use link::Link;
 use link::SharedLink;
 
@@ -35,7 +35,7 @@ pub struct HttpTarget {
 /// How values are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Body {
-    /// As JSON, checked and echoed by the server: the everyday way
+    /// As JSON, which the server validates and echoes. This is the usual case
     #[default]
     Json,
     /// As application/octet-stream: neither checked nor echoed
@@ -57,7 +57,7 @@ impl HttpTarget {
     }
 
     /// Opens a session with its own connection.
-    async fn lone_session(&self, node: usize, follows_leader: bool) -> Result<HttpSession> {
+    async fn dedicated_session(&self, node: usize, follows_leader: bool) -> Result<HttpSession> {
         let address = self.address(node)?;
         let link = Link::open(&address).await?;
         Ok(self.session(address, ClientLink::Own(Box::new(link)), follows_leader))
@@ -68,8 +68,8 @@ impl HttpTarget {
     }
 
     /// Whether this node reports itself as the leader.
-    async fn leads(&self, node: usize) -> Result<bool> {
-        let mut session = self.lone_session(node, false).await?;
+    async fn is_leader(&self, node: usize) -> Result<bool> {
+        let mut session = self.dedicated_session(node, false).await?;
         let reply = session.get_path("/status?limit=1").await?;
         ensure!(reply.status() == StatusCode::OK, "/status said {}", reply.status());
         let status: serde_json::Value =
@@ -87,7 +87,7 @@ impl Target for HttpTarget {
 
     async fn leader(&self) -> Result<usize> {
         for node in 0..self.nodes.len() {
-            if says_yes(self.leads(node)).await {
+            if confirms_leadership(self.is_leader(node)).await {
                 return Ok(node);
             }
         }
@@ -96,7 +96,7 @@ impl Target for HttpTarget {
 
     async fn session(&self, route: Route) -> Result<HttpSession> {
         let node = node_for(self, route).await?;
-        self.lone_session(node(0), matches!(route, Route::Leader)).await
+        self.dedicated_session(node(0), matches!(route, Route::Leader)).await
     }
 
     async fn sessions(&self, route: Route, clients: usize) -> Result<Vec<Group<HttpSession>>> {
@@ -105,7 +105,7 @@ impl Target for HttpTarget {
         let Some(connections) = self.connections else {
             let mut sessions = Vec::with_capacity(clients);
             for client in 0..clients {
-                sessions.push(self.lone_session(node(client), follows_leader).await?);
+                sessions.push(self.dedicated_session(node(client), follows_leader).await?);
             }
             // Each session drives its own connection.
             return Ok(vec![Group { tasks: LocalSet::new(), sessions }]);
